@@ -23,7 +23,7 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
-    config::{Configuration, Listen, Settings, Sources, default_file},
+    config::{Configuration, Settings, Sources, default_file},
     module::{Program, StartError},
     node::{Node, app::App, cluster::Failure},
     observe::export::Variables,
@@ -153,8 +153,13 @@ struct Flags {
     plaintext_beyond_loopback: bool,
 }
 
-fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as log.filter=debug")?;
+/// The error for a setting without `=`.
+#[derive(Debug, thiserror::Error)]
+#[error("write KEY=VALUE, such as log.filter=debug")]
+struct MissingValue;
+
+fn key_value(text: &str) -> Result<(String, String), MissingValue> {
+    let (key, value) = text.split_once('=').ok_or(MissingValue)?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
@@ -171,7 +176,9 @@ impl Flags {
             ("--plaintext-beyond-loopback", "ingress.plaintext_beyond_loopback", plaintext),
         ];
         for (flag, key, value) in named {
-            flags.extend(value.map(|value| (flag.to_owned(), key.to_owned(), value)));
+            if let Some(value) = value {
+                flags.push((flag.to_owned(), key.to_owned(), value));
+            }
         }
         Sources {
             file: self.config.or_else(|| default_file(application)),
@@ -240,16 +247,16 @@ impl App {
 
     fn run_verb(self, program: Program, cli: Cli) -> Result<ExitCode, StartError> {
         let sources = cli.flags.sources(&self.name);
-        let wrong = |error: String| {
-            report(&self.name, &error);
-            ExitCode::from(exit::USAGE)
-        };
         match cli.verb.unwrap_or(Verb::Run) {
-            Verb::Modules(args) => Ok(self.list(&program, &args).map_or_else(wrong, |text| print(&text))),
+            Verb::Modules(args) => Ok(self.list(&program, &args)),
             Verb::Check(args) => {
-                Ok(check::run(&args, &self, &program, &self.load(&sources)?.settings).unwrap_or_else(wrong))
+                let checked = check::run(&args, &self, &program, &self.load(&sources)?.settings);
+                Ok(checked.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
-            Verb::Openapi => Ok(openapi::run(&self, &program, &self.load(&sources)?.settings).unwrap_or_else(wrong)),
+            Verb::Openapi => {
+                let printed = openapi::run(&self, &program, &self.load(&sources)?.settings);
+                Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
+            }
             Verb::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {
@@ -264,10 +271,13 @@ impl App {
         }
     }
 
-    fn list(&self, program: &Program, args: &ModulesArgs) -> Result<String, String> {
+    fn list(&self, program: &Program, args: &ModulesArgs) -> ExitCode {
         let described = crate::node::modules::describe(self, program);
-        let graph = Graph::new(&described, [].into()).answer(args.cycles, args.who_calls.as_ref())?;
-        Ok(match (args.output, args.graph || args.cycles || args.who_calls.is_some()) {
+        let graph = match Graph::new(&described, [].into()).answer(args.cycles, args.who_calls.as_ref()) {
+            Ok(graph) => graph,
+            Err(error) => return usage_error(&self.name, &error),
+        };
+        print(&match (args.output, args.graph || args.cycles || args.who_calls.is_some()) {
             (ModulesOutput::Table, false) => describe::table(&described.modules, &described.cycles),
             (ModulesOutput::Json, false) => {
                 json(&serde_json::json!({"modules": described.modules, "cycles": described.cycles}))
@@ -296,15 +306,20 @@ fn runtime(application: &str, settings: &Settings) -> Option<tokio::runtime::Run
     if settings.node.worker_threads > 0 {
         runtime.worker_threads(settings.node.worker_threads);
     }
-    runtime.enable_all().build().inspect_err(|error| report(application, error)).ok()
+    match runtime.enable_all().build() {
+        Ok(runtime) => Some(runtime),
+        Err(error) => {
+            report(application, &error);
+            None
+        }
+    }
 }
 
 async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCode, StartError> {
     for cycle in program.cycles() {
         tracing::warn!(modules = chain(&cycle), "modules call each other in a circle");
     }
-    let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
-    else {
+    let Ok(mut signals) = Signals::listen() else {
         tracing::error!("can't listen for signals");
         return Ok(ExitCode::from(exit::FAILED));
     };
@@ -318,18 +333,18 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             }
             node => node?,
         },
-        code = either(&mut interrupt, &mut terminate) => return Ok(ended_by(code)),
+        code = signals.recv() => return Ok(ended_by(code)),
     };
     let admin = node.admin_address().map(tracing::field::display);
     tracing::info!(application = name, ingress = %node.ingress_address(), admin, "serving");
     tokio::select! {
-        _ = either(&mut interrupt, &mut terminate) => {}
+        _ = signals.recv() => {}
         failure = node.failed() => {
             tracing::error!(%failure, "the node has failed, and stops");
             if let Failure::LogLost { epoch, .. } = failure {
                 tokio::select! {
                     _ = node.stop() => return Ok(start_anew(epoch)),
-                    code = either(&mut interrupt, &mut terminate) => return Ok(ended_by(code)),
+                    code = signals.recv() => return Ok(ended_by(code)),
                 }
             }
             let code = ExitCode::from(match failure {
@@ -342,7 +357,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
             if let Failure::Moved { .. } | Failure::Stuck(_) = failure {
                 tokio::select! {
                     _ = node.stop() => {}
-                    signal = either(&mut interrupt, &mut terminate) => return Ok(ended_by(signal)),
+                    signal = signals.recv() => return Ok(ended_by(signal)),
                 }
             }
             return Ok(code);
@@ -355,7 +370,7 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     let mut stopping = std::pin::pin!(node.stop());
     let stopped = tokio::select! {
         stopped = &mut stopping => stopped,
-        code = either(&mut interrupt, &mut terminate) => {
+        code = signals.recv() => {
             facts.tell_cut();
             let modules = names(facts.hosting().keys());
             tracing::warn!(modules, "stopped by a second signal: other nodes recover these modules as after a crash");
@@ -374,10 +389,22 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-async fn either(interrupt: &mut Signal, terminate: &mut Signal) -> SignalKind {
-    tokio::select! {
-        _ = interrupt.recv() => SignalKind::interrupt(),
-        _ = terminate.recv() => SignalKind::terminate(),
+/// The signals that stop a node.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn listen() -> io::Result<Self> {
+        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    async fn recv(&mut self) -> SignalKind {
+        tokio::select! {
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
+            _ = self.terminate.recv() => SignalKind::terminate(),
+        }
     }
 }
 
@@ -401,10 +428,9 @@ fn start_anew(epoch: u64) -> ExitCode {
 /// Warns once a minute if others can read calls or gossip. Never returns.
 async fn warn_of_plaintext(settings: &Settings) {
     let Settings { ingress, cluster, trust, .. } = settings;
-    let open = |listen: Listen| !listen.address().ip().is_loopback();
-    let ingress_open = ingress.tls.is_none() && open(ingress.listen);
-    let cluster_open = open(cluster.listen) && !trust.is_set();
-    let gossip_open = open(cluster.listen) && !trust.seals();
+    let ingress_open = ingress.tls.is_none() && !ingress.listen.is_loopback();
+    let cluster_open = !cluster.listen.is_loopback() && !trust.is_set();
+    let gossip_open = !cluster.listen.is_loopback() && !trust.seals();
     let mut minutes = tokio::time::interval(Duration::from_secs(60));
     loop {
         minutes.tick().await;
@@ -448,6 +474,12 @@ fn print(text: &str) -> ExitCode {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(_) => ExitCode::from(exit::FAILED),
     }
+}
+
+/// Reports an invalid argument or file, and returns the exit code for that.
+fn usage_error(name: &str, error: &impl fmt::Display) -> ExitCode {
+    report(name, error);
+    ExitCode::from(exit::USAGE)
 }
 
 fn report(name: &str, error: &impl fmt::Display) {

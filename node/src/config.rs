@@ -792,13 +792,10 @@ impl Configuration {
             }));
         }
 
-        let mut read = |kind: &str, tables, owners| {
-            let (values, tables) = read_section(kind, tables, owners, &layers, &mut errors);
-            effective.insert(format!("{kind}s"), Value::Table(tables));
-            values
-        };
-        let modules = read("module", module_tables, modules);
-        let resources = read("resource", resource_tables, resources);
+        let (modules, tables) = read_section("module", module_tables, modules, &layers, &mut errors);
+        effective.insert("modules".to_owned(), Value::Table(tables));
+        let (resources, tables) = read_section("resource", resource_tables, resources, &layers, &mut errors);
+        effective.insert("resources".to_owned(), Value::Table(tables));
         match settings {
             Some(settings) if errors.is_empty() => {
                 let entries = flatten(&effective)
@@ -946,17 +943,13 @@ fn read<T: Serialize + DeserializeOwned>(table: Table) -> Result<Reading<T>, Fau
 
 /// Adds the key that was probably meant, if a field is missing. `unknown` has the keys that the type lacks.
 fn with_near_key(problem: &str, unknown: &[String]) -> String {
-    let missing = problem.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
-    let near = |missing: &str| {
-        let last = |key: &'_ String| key.rsplit('.').next().unwrap_or_default().to_owned();
-        unknown.iter().map(last).find(|key| strsim::jaro_winkler(key, missing) > 0.8)
+    let Some(missing) = problem.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`')) else {
+        return problem.to_owned();
     };
-    match missing.and_then(|missing| Some((missing, near(missing)?))) {
-        Some((missing, near)) => {
-            format!("`{missing}` is missing, and there is no key `{near}`; did you mean `{missing}`?")
-        }
-        None if missing.is_some() => format!("{problem}; set it in the file, by `--set`, or in the environment"),
-        None => problem.to_owned(),
+    let mut names = unknown.iter().map(|key| key.rsplit('.').next().unwrap_or_default());
+    match names.find(|name| strsim::jaro_winkler(name, missing) > 0.8) {
+        Some(near) => format!("`{missing}` is missing, and there is no key `{near}`; did you mean `{missing}`?"),
+        None => format!("{problem}; set it in the file, by `--set`, or in the environment"),
     }
 }
 

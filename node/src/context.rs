@@ -101,7 +101,7 @@ impl CallContext {
             return Err(CallError::TooDeep(MAX_DEPTH));
         }
         let deadline = deadline::of(timeout, outer.deadline);
-        let own = deadline.filter(|_| deadline != outer.deadline);
+        let own = if deadline == outer.deadline { None } else { deadline };
         Ok((Self { deadline, depth: outer.depth + 1, ..outer }, own))
     }
 

@@ -12,6 +12,7 @@
 mod catalog;
 mod durable;
 mod entities;
+mod error;
 mod eviction;
 mod import;
 mod live;

@@ -61,11 +61,11 @@ pub fn sealed_gossip(data: &[u8]) {
     // A node with a key could send this: the encrypted content is any bytes.
     let mut sealer = Sealer::new("fuzz", own, [2; 8]);
     let mut nonce = 0u8;
-    let nonces = || {
+    let sealed = sealer.seal(&ring, data, own, 1000, || {
         nonce = nonce.wrapping_add(1);
         [nonce; 24]
-    };
-    let Ok(datagrams) = sealer.seal(&ring, data, own, 1000, nonces) else { return };
+    });
+    let Ok(datagrams) = sealed else { return };
     let mut opened = None;
     for datagram in datagrams {
         opened = opener.open(&ring, &datagram, 1000).expect("what was sealed for here is opened");

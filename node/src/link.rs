@@ -10,6 +10,7 @@
 //! Bodies of requests and answers are forwarded as they arrived, and never decoded here.
 
 pub(crate) mod cluster_check;
+mod error;
 pub(crate) mod external;
 pub(crate) mod frame;
 pub(crate) mod lane;
@@ -67,6 +68,7 @@ use crate::{
     security::{ConnectionLifetime, LifetimeEvent, NodeTls},
     util::{Backoff, Opaque},
 };
+use error::LinkError;
 use frame::EncodedCall;
 use lane::Lane;
 use mux_client::{MuxClient, MuxOutcome};
@@ -146,7 +148,7 @@ struct KeptConnection<T> {
 enum State<T> {
     Connecting,
     Up(T),
-    Down(Arc<str>),
+    Down(Arc<LinkError>),
 }
 
 /// The answer to a call on the shared stream.
@@ -287,7 +289,7 @@ impl Link {
         let carrier = match self.carrier.get(MuxClient::takes_calls).await {
             Ok(carrier) if frame::fits(request.headers()) => carrier,
             Ok(_) => return self.stream(request, way).await,
-            Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
+            Err(error) => return Err(SendError::NotSent(Box::new(request), error.to_string())),
         };
         let (parts, body) = request.into_parts();
         let body = match frame::request_body(body, Lane::Small).await {
@@ -379,7 +381,9 @@ impl Link {
     /// Sends a request on a stream of its own.
     async fn stream(&self, request: message::Request, way: Arrival) -> Result<message::Response, SendError> {
         let began = Instant::now();
-        self.exchange(request, way).await.inspect(|_| self.observe(began.elapsed()))
+        let response = self.exchange(request, way).await?;
+        self.observe(began.elapsed());
+        Ok(response)
     }
 
     /// Sends a request whose duration says nothing about the node, on a stream of its own.
@@ -393,7 +397,7 @@ impl Link {
         arrival::write_arrival(request.headers_mut(), way);
         let mut sender = match self.streams.get(is_open).await {
             Ok(sender) => sender,
-            Err(error) => return Err(SendError::NotSent(Box::new(request), error)),
+            Err(error) => return Err(SendError::NotSent(Box::new(request), error.to_string())),
         };
         Ok(sender.try_send_request(request).await?.map(ReceivedBody::of_stream))
     }
@@ -445,7 +449,7 @@ impl<T: Clone> KeptConnection<T> {
     }
 
     /// Waits while the connection is being made. Fails at once if the last attempt failed.
-    async fn get(&self, is_good: impl Fn(&T) -> bool) -> Result<T, String> {
+    async fn get(&self, is_good: impl Fn(&T) -> bool) -> Result<T, Arc<LinkError>> {
         // The common case needs no subscription.
         if let Some(up) = self.now(&is_good) {
             return Ok(up);
@@ -454,11 +458,11 @@ impl<T: Clone> KeptConnection<T> {
         loop {
             match &*watched.borrow_and_update() {
                 State::Up(up) if is_good(up) => return Ok(up.clone()),
-                State::Down(why) => return Err(why.to_string()),
+                State::Down(why) => return Err(Arc::clone(why)),
                 State::Up(_) | State::Connecting => self.wanted.notify_one(),
             }
             if watched.changed().await.is_err() {
-                return Err("the node stops".to_owned());
+                return Err(Arc::new(LinkError::Stopping));
             }
         }
     }
@@ -524,18 +528,20 @@ impl<T: Clone> KeptConnection<T> {
                         }
                         Retirement::Ended(error) => error,
                     };
-                    tracing::debug!(peer_node_id = %link.node, error = error.as_deref(), "the connection ended");
+                    let text = error.as_ref().map(ToString::to_string);
+                    tracing::debug!(peer_node_id = %link.node, error = text, "the connection ended");
                     if lasted {
                         failures = 0;
                         self.state.send_replace(State::Connecting);
                         continue;
                     }
                     // The peer may be about to end: calls should go elsewhere instead of waiting for it.
-                    let why = error.unwrap_or_else(|| "the connection did not last".to_owned());
+                    let why = error.unwrap_or(LinkError::ShortLived);
                     self.state.send_replace(State::Down(why.into()));
                 }
                 Err(error) => {
-                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error, "can't connect");
+                    let text = error.to_string();
+                    tracing::debug!(peer_node_id = %link.node, address = %link.address, error = text, "can't connect");
                     self.failed.fetch_add(1, Ordering::Relaxed);
                     // The previous connection was to be replaced before it expired, so it still serves for a while.
                     if !last.as_ref().is_some_and(is_good) {
@@ -561,7 +567,7 @@ impl<T: Clone> KeptConnection<T> {
     }
 
     fn close(&self) {
-        self.state.send_replace(State::Down("the node is not there any more".into()));
+        self.state.send_replace(State::Down(Arc::new(LinkError::PeerGone)));
     }
 }
 
@@ -590,7 +596,7 @@ enum Retirement {
     /// The connection takes no more calls.
     NoMore,
     /// The connection ended, with this error if there was one.
-    Ended(Option<String>),
+    Ended(Option<LinkError>),
 }
 
 /// Waits for a future, and drives connections with calls in flight meanwhile.
@@ -614,7 +620,7 @@ fn is_open(sender: &Sender) -> bool {
 }
 
 /// The future that drives a connection. It returns why the connection ended.
-type ConnectionFuture = BoxFuture<'static, Option<String>>;
+type ConnectionFuture = BoxFuture<'static, Option<LinkError>>;
 
 /// A new connection: what callers use, the future that drives it, and how long it may last.
 struct NewConnection<T> {
@@ -623,10 +629,10 @@ struct NewConnection<T> {
     until: ConnectionLifetime,
 }
 
-type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, String>>;
+type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, LinkError>>;
 
 /// Makes a connection with a shared stream.
-async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, String> {
+async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, LinkError> {
     // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
     let turn = YieldOnce::default();
     let opened = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
@@ -639,14 +645,9 @@ async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, String> {
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
     let opening = timeout(CONNECT_LIMIT, sender.send_request(request));
     let answers = tokio::select! {
-        opened = opening => match opened.map(|opened| opened.map(answers)) {
-            Ok(Ok(Ok(answers))) => answers,
-            Ok(Ok(Err(status))) => return Err(status.message().to_owned()),
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(format!("no answer within {}", humantime::format_duration(CONNECT_LIMIT))),
-        },
+        opened = opening => answers(opened.map_err(|_| LinkError::ResponseTimeout(CONNECT_LIMIT))??)?,
         error = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
-            return Err(error.unwrap_or_else(|| "the connection ended".to_owned()));
+            return Err(error.unwrap_or(LinkError::Closed));
         }
     };
     let mut connection = holding(sender, connection).boxed();
@@ -665,14 +666,14 @@ async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, String> {
                 None => taking.await,
             }
         };
-        carrier.close(None, &why);
+        carrier.close(None, &why.to_string());
         Some(why)
     };
     Ok(NewConnection { up: carrier, connection: inward.around(running).boxed(), until })
 }
 
 /// Holds the sender until the connection ends, since a connection without a sender ends at once.
-async fn holding(sender: Sender, connection: ConnectionFuture) -> Option<String> {
+async fn holding(sender: Sender, connection: ConnectionFuture) -> Option<LinkError> {
     let ended = connection.await;
     drop(sender);
     ended
@@ -709,10 +710,9 @@ async fn connect(
     link: &Link,
     streams: StreamExecutor,
     turn: Option<YieldOnce>,
-) -> Result<NewConnection<Sender>, String> {
+) -> Result<NewConnection<Sender>, LinkError> {
     let connecting = async {
-        let connected = link.trust.connect(link.address, Some(&link.node)).await;
-        let (stream, until) = connected.map_err(|error| error.to_string())?;
+        let (stream, until) = link.trust.connect(link.address, Some(&link.node)).await?;
         let heard = Arc::clone(&link.heard);
         let made = link.made;
         let stream = InspectReader::new(stream, move |_| heard.store(millis_since(made), Ordering::Relaxed));
@@ -729,14 +729,11 @@ async fn connect(
             .keep_alive_timeout(PROBE_LIMIT)
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(CoalescedWrites::new(stream, turn)))
-            .await
-            .map_err(|error| error.to_string())?;
-        let connection =
-            ConnectionTask::new(connection, streams).map(|ended| ended.err().map(|error| error.to_string())).boxed();
+            .await?;
+        let connection = ConnectionTask::new(connection, streams).map(|ended| ended.err().map(LinkError::Http)).boxed();
         Ok(NewConnection { up, connection, until })
     };
-    let late = |_| format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT));
-    timeout(CONNECT_LIMIT, connecting).await.map_err(late)?
+    timeout(CONNECT_LIMIT, connecting).await.map_err(|_| LinkError::ConnectTimeout(CONNECT_LIMIT))?
 }
 
 fn millis_since(moment: Instant) -> u64 {

@@ -1,6 +1,6 @@
 //! Exposes single pieces of the call path to this project's own benchmarks. Not a public API.
 
-use std::{collections::BTreeMap, fs, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs, future::ready, path::Path, pin::pin, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -15,10 +15,9 @@ use prost::Message as _;
 
 pub use crate::observe::figures::sample::sample_as_at_full_speed;
 use crate::{
-    Context, Module, Node, ServiceSet,
+    BoxError, Context, Module, Node, ServiceSet,
     call::{module::ModuleFacts, slot::Slot, table::Table},
-    config::CallerSettings,
-    config::Settings,
+    config::{CallerSettings, Settings},
     context::{
         arrival::Arrival,
         call_path::{CallPath, SealingModules},
@@ -33,8 +32,7 @@ use crate::{
         TrustError,
         callers::{CallPolicy, CallingModule},
     },
-    server::Intake,
-    server::ingress::Front,
+    server::{Intake, ingress::Front},
 };
 
 /// Returns a module whose one service has the name `service`. So a program can have many services of one type.
@@ -43,8 +41,7 @@ pub fn renamed<S: ServiceSet>(
     service: &'static str,
     factory: impl Fn(Context) -> S + Send + Sync + 'static,
 ) -> Module {
-    let factory = move |context| std::future::ready(Ok::<_, crate::BoxError>(Renamed(service, factory(context))));
-    let mut module = Module::new(name, factory);
+    let mut module = Module::new(name, move |context| ready(Ok::<_, BoxError>(Renamed(service, factory(context)))));
     module.services = vec![service.to_owned()];
     module
 }
@@ -127,8 +124,9 @@ impl Routes {
     #[must_use]
     pub fn of(services: &[&str]) -> Self {
         let facts = ModuleFacts::plain(module("m0"));
-        let slot = |service: &&str| Slot::starting((*service).to_owned(), Arc::clone(&facts), Arc::default());
-        Self(Table::new(services.iter().map(slot).map(Arc::new)))
+        let slots =
+            services.iter().map(|&service| Slot::starting(service.to_owned(), Arc::clone(&facts), Arc::default()));
+        Self(Table::new(slots.map(Arc::new)))
     }
 
     /// Whether a path belongs to a service of this table.

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use crate::security::TrustSummary;
 pub(crate) use discovery::Seeds;
 #[cfg(feature = "kubernetes-client")]
-pub(crate) use discovery::kubernetes::connect as kubernetes_client;
+pub(crate) use discovery::kubernetes::{ConnectError as KubernetesError, connect as kubernetes_client};
 pub(crate) use gossip::{Membership, Options};
 pub(crate) use identity::Identity;
 pub(crate) use outpost_placement::peer::{CallsInside, InstanceReport, Lifecycle, Stage};
@@ -115,6 +115,11 @@ impl Member {
             load: Load::default(),
             trust: TrustSummary::default(),
         }
+    }
+
+    /// Returns whether the node is alive, and neither draining nor stopping.
+    pub(crate) fn is_available(&self) -> bool {
+        self.alive && !self.ends && matches!(self.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
     }
 }
 

@@ -193,9 +193,6 @@ impl Module {
     ) -> Self {
         let mut needs = Needs::default();
         F::declare(&mut needs);
-        let class = |state: &StateMaker| {
-            if state.parameter.needs_store() { StateClass::Durable } else { StateClass::Ephemeral }
-        };
         Self {
             name: name.to_owned(),
             services,
@@ -206,7 +203,7 @@ impl Module {
             delivers_for: None,
             descriptors: Vec::new(),
             kind: Kind::Exclusive,
-            state: needs.states.first().map(class),
+            state: needs.states.first().map(|state| state.parameter.default_class()),
             versioned: None,
             answers: Vec::new(),
             states: needs.states,
@@ -382,7 +379,9 @@ impl Module {
         let state = self.states.first();
         let parameter = state.map(|state| state.parameter);
         let mut misfits = self.mount.as_ref().map(Mount::faults).unwrap_or_default();
-        misfits.extend(self.resolve_exposure().err());
+        if let Err(error) = self.resolve_exposure() {
+            misfits.push((self.exposure.declaration(), error.to_string()));
+        }
         if self.mount.is_none()
             && self
                 .answers
@@ -391,12 +390,16 @@ impl Module {
         {
             misfits.push(("at", "only a module of `Module::web` has a host, a prefix and allowed origins".to_owned()));
         }
-        if let Some((_, name)) = self.versioned.filter(|(id, _)| state.and_then(|state| state.entity_type) != Some(*id))
+        if let Some((id, name)) = self.versioned
+            && state.and_then(|state| state.entity_type) != Some(id)
         {
             misfits
                 .push(("versions", format!("they end with `{name}`, and the factory takes no entities of that type")));
         }
-        if let Some(parameter) = parameter.filter(|parameter| parameter.needs_store() && !self.uses_store()) {
+        if let Some(parameter) = parameter
+            && parameter.needs_store()
+            && !self.uses_store()
+        {
             misfits.push((
                 "state",
                 format!("the factory takes a `{parameter:?}`, so the module is durable; remove the class"),

@@ -31,9 +31,9 @@ use crate::{
         target::{External, PoolHosts, Target},
     },
     host::{local::Local, shard::Shard},
-    link::{Links, external::Externals},
+    link::{Link, Links, external::Externals},
     membership::{Members, Membership},
-    supervision::Supervisor,
+    supervision::{Supervisor, Terms},
     util::Opaque,
 };
 use reaches::Reaches;
@@ -58,6 +58,14 @@ pub(crate) struct Routable<'a> {
     pub(crate) instance: Option<InstanceId>,
     /// The services of that instance, by name.
     pub(crate) services: &'a [(String, Local)],
+}
+
+impl Routable<'_> {
+    /// Returns the instance's service for a slot, within the module's budget.
+    fn local(&self, slot: &Slot, terms: &Terms) -> Option<Local> {
+        let (_, local) = self.services.iter().find(|(service, _)| *service == slot.service())?;
+        Some(local.clone().within(terms.limiter.clone(), terms.executor.clone()))
+    }
 }
 
 /// A destination, with everything that makes one target differ from another.
@@ -131,12 +139,12 @@ impl Routes {
     pub(crate) fn update(&mut self, program: &impl Program, view: &ClusterView) {
         let ClusterView { state, members } = view;
         let mut modules = std::mem::take(&mut self.volatile);
-        match self.basis.replace(view.clone()).filter(|_| self.current.len() == program.names().len()) {
-            Some(before) => {
+        match self.basis.replace(view.clone()) {
+            Some(before) if self.current.len() == program.names().len() => {
                 modules.extend(affected(&before.state, &before.members, state, members).into_iter().cloned());
                 modules.extend(program.hosted());
             }
-            None => modules.extend(program.names().cloned()),
+            _ => modules.extend(program.names().cloned()),
         }
         for module in modules {
             self.update_one(&module, program, view);
@@ -188,22 +196,20 @@ impl Routes {
         self.current.insert(name.clone(), route);
     }
 
+    /// Returns the links to those of `hosts` whose address is known.
+    fn links_to(&self, hosts: &[NodeId], members: &Members) -> Vec<Arc<Link>> {
+        hosts.iter().filter_map(|host| Some(self.links.to(host, members.get(host)?.address))).collect()
+    }
+
     fn target(&self, slot: &Slot, module: &Routable<'_>, destination: &Destination, members: &Members) -> Target {
         let terms = module.supervisor.terms().borrow().clone();
-        let local = || {
-            let (_, local) = module.services.iter().find(|(service, _)| *service == slot.service())?;
-            Some(local.clone().within(terms.limiter.clone(), terms.executor.clone()))
-        };
-        let links = |hosts: &[NodeId]| -> Vec<_> {
-            hosts.iter().filter_map(|host| Some(self.links.to(host, members.get(host)?.address))).collect()
-        };
         match destination {
-            Destination::Here => local().map_or(Target::Starting, Target::Local),
+            Destination::Here => module.local(slot, &terms).map_or(Target::Starting, Target::Local),
             Destination::Starting => Target::Starting,
             Destination::Nowhere(why) => Target::Nowhere(why.as_str().into()),
             Destination::Elsewhere { epoch, replicated, hosts, near, and_here } => {
-                let here = if *and_here { local() } else { None };
-                let links = links(hosts);
+                let here = if *and_here { module.local(slot, &terms) } else { None };
+                let links = self.links_to(hosts, members);
                 if links.is_empty() && here.is_none() {
                     return Target::Nowhere("the address of its node is not known yet".into());
                 }
@@ -212,7 +218,8 @@ impl Routes {
             Destination::Pool { epoch, hosts, and_here } => {
                 // The module's terms follow the log in a moment, and the slot is set again then.
                 let Some(pool) = terms.pool.clone() else { return Target::Starting };
-                let hosts = Hosts::new(*epoch, true, links(hosts), 0, local().filter(|_| *and_here), 0);
+                let here = if *and_here { module.local(slot, &terms) } else { None };
+                let hosts = Hosts::new(*epoch, true, self.links_to(hosts, members), 0, here, 0);
                 Target::Pool(PoolHosts::new(pool, hosts))
             }
             Destination::External(address) => {

@@ -24,4 +24,4 @@ pub(crate) use lease_watch::LeaseWatch;
 pub(crate) use problems::Problem;
 pub(crate) use refusal_watch::RefusalWatch;
 pub(crate) use stalls::{SAMPLE_INTERVAL, Stall, Stalls};
-pub(crate) use supervisor::Supervisor;
+pub(crate) use supervisor::{Supervisor, Terms};

@@ -229,6 +229,37 @@ pub type RaftId = u64;
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
+impl Timestamp {
+    /// The start of 1970, which is before all other times.
+    pub const MIN: Self = Self(0);
+    /// A time that never comes.
+    pub const MAX: Self = Self(u64::MAX);
+
+    /// Adds the whole milliseconds of a duration, up to [`Timestamp::MAX`].
+    #[must_use]
+    pub fn saturating_add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(duration.as_millis().try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// Subtracts the whole milliseconds of a duration, down to [`Timestamp::MIN`].
+    #[must_use]
+    pub fn saturating_sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration.as_millis().try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// Returns the time that has passed since `earlier`, or zero if `earlier` is later.
+    #[must_use]
+    pub fn saturating_duration_since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.millis_since(earlier))
+    }
+
+    /// Returns the milliseconds that have passed since `earlier`, or zero if `earlier` is later.
+    #[must_use]
+    pub fn millis_since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
 /// Times are written by RFC 3339: `2026-12-01T00:00:00Z`. A time after the year 9999 is written as the end of that year.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

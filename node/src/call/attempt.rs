@@ -4,13 +4,12 @@ use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http::HeaderMap;
-use http_body::Frame;
 use http_body_util::BodyExt as _;
 use outpost_proto::id::Epoch;
 use parking_lot::Mutex;
-use tonic::Code;
+use tonic::{Code, body::Body};
 
-use super::{outliers::Host, slot::Slot};
+use super::{module::ModuleFacts, outliers::Host, slot::Slot};
 use crate::{
     context::{
         error::CallError,
@@ -87,26 +86,48 @@ impl Answer {
         }
         let module = Arc::clone(slot.facts());
         let host = self.from.as_ref().map_or(Host::Here, Responder::host);
-        // A node's own error says nothing about the module. Nor does INTERNAL, if a client has chosen the bytes: it is
-        // gRPC's code for a request that does not decode.
-        let counts = move |code: &Code| *code != Code::Internal || requester.client().is_none();
-        let note = move |fields: &HeaderMap| {
-            if let Some(code) = code_in(fields).filter(counts).filter(|_| !headers::is_of_a_node(fields)) {
-                module.outliers.note(&module.name, || host.clone(), code, among);
-            }
-        };
-        note(self.response.headers());
-        let look = move |frame: &Frame<Bytes>| frame.trailers_ref().map_or((), &note);
-        Self { response: self.response.map(|body| tonic::body::Body::new(body.inspect_frame(look))), ..self }
+        let judge = OutlierJudge { module, host, among, requester };
+        judge.note(self.response.headers());
+        let response = self.response.map(|body| {
+            Body::new(body.inspect_frame(move |frame| {
+                if let Some(trailers) = frame.trailers_ref() {
+                    judge.note(trailers);
+                }
+            }))
+        });
+        Self { response, ..self }
     }
 
     /// Keeps a value until the body of the response is dropped.
     pub(crate) fn holding(self, held: impl Send + 'static) -> Self {
-        let hold = move |frame| {
-            let _held = &held;
-            frame
-        };
-        Self { response: self.response.map(|body| tonic::body::Body::new(body.map_frame(hold))), ..self }
+        let response = self.response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _held = &held;
+                frame
+            }))
+        });
+        Self { response, ..self }
+    }
+}
+
+/// Reports the status of one response to the outlier detection of its module.
+struct OutlierJudge {
+    module: Arc<ModuleFacts>,
+    host: Host,
+    among: usize,
+    requester: Requester,
+}
+
+impl OutlierJudge {
+    /// Reports the status in these headers or trailers, if they have one.
+    fn note(&self, headers: &HeaderMap) {
+        let Some(code) = code_in(headers) else { return };
+        // A node's own error says nothing about the module. Nor does INTERNAL, if a client has chosen the bytes: it is
+        // gRPC's code for a request that does not decode.
+        let may_be_bad_request = code == Code::Internal && self.requester.client().is_some();
+        if !may_be_bad_request && !headers::is_of_a_node(headers) {
+            self.module.outliers.note(&self.module.name, || self.host.clone(), code, self.among);
+        }
     }
 }
 

@@ -71,7 +71,8 @@ impl Hosts {
         if !ejected.is_empty() {
             let nodes = ejected.iter().filter_map(|host| if let Host::Node(node) = host { Some(node) } else { None });
             let avoided: Vec<NodeId> = nodes.chain(tried).cloned().collect();
-            match self.best(&avoided, self.here.as_ref().filter(|_| !ejected.contains(&Host::Here))) {
+            let here = if ejected.contains(&Host::Here) { None } else { self.here.as_ref() };
+            match self.best(&avoided, here) {
                 Choice::There(link) if link.is_down() => {}
                 Choice::Nowhere => {}
                 chosen => return chosen,
@@ -106,19 +107,23 @@ impl Hosts {
                 (first, (first + 1 + ((random >> 32) as usize) % (count - 1)) % count)
             }
         };
-        // The latency of the instance here is not measured, so the latency of the fastest other host stands for it. The
-        // time saved on the way does not count: the instance gets its share of the load, and no more.
-        let here = || {
-            let fastest = candidates.iter().map(|link| link.latency()).min().unwrap_or(1);
-            fastest * (self.here_in_flight.load(Ordering::Relaxed) as u64 + 1)
-        };
-        let cost = |index: usize| candidates.get(index).map_or_else(here, |link| link.cost());
-        let better = if cost(second) < cost(first) { second } else { first };
+        let better = if self.cost(candidates, second) < self.cost(candidates, first) { second } else { first };
         match (candidates.get(better), local) {
             (Some(link), _) => Choice::There(link),
             (None, Some(local)) => Choice::Here(local),
             (None, None) => Choice::Nowhere,
         }
+    }
+
+    /// Returns the cost of a call to a candidate. The index after the last link stands for the instance here.
+    fn cost(&self, candidates: &[&Arc<Link>], index: usize) -> u64 {
+        if let Some(link) = candidates.get(index) {
+            return link.cost();
+        }
+        // The latency of the instance here is not measured, so the latency of the fastest other host stands for it. The
+        // time saved on the way does not count: the instance gets its share of the load, and no more.
+        let fastest = candidates.iter().map(|link| link.latency()).min().unwrap_or(1);
+        fastest * (self.here_in_flight.load(Ordering::Relaxed) as u64 + 1)
     }
 
     /// Counts a call to the instance here until it is answered.

@@ -87,14 +87,8 @@ impl Channel {
     pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();
         let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
-        let found = self.table.find(path).map_err(Status::from).and_then(|slot| {
-            let count = |status: &Status| {
-                slot.service.series(path, source.as_str()).at(Locality::Local).codes.count(status.code())
-            };
-            self.may_call(slot, path).map(|()| Arc::clone(slot)).map_err(Status::from).inspect_err(count)
-        });
         let is_impatient = self.is_for_saved_calls;
-        match found {
+        match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
                 let call =
                     IncomingCall { source: Some(source), upload, is_impatient, ..IncomingCall::new(slot, request) };
@@ -104,9 +98,23 @@ impl Channel {
         }
     }
 
+    /// Returns the slot of a method that the channel's owner may call. Counts a call that is denied.
+    fn permitted_slot(&self, path: &str, source: &Source) -> Result<Arc<Slot>, Status> {
+        let slot = self.table.find(path)?;
+        if let Err(denied) = self.may_call(slot, path) {
+            let status = Status::from(denied);
+            slot.service.series(path, source.as_str()).at(Locality::Local).codes.count(status.code());
+            return Err(status);
+        }
+        Ok(Arc::clone(slot))
+    }
+
     /// Checks whether the channel's owner may call a method.
     fn may_call(&self, slot: &Slot, path: &str) -> Result<(), CallError> {
-        let Some(from) = self.from.as_ref().filter(|_| !slot.is_built_in()) else { return Ok(()) };
+        let Some(from) = &self.from else { return Ok(()) };
+        if slot.is_built_in() {
+            return Ok(());
+        }
         let module = slot.facts();
         if !self.is_for_saved_calls && from.module != *slot.module() && !from.calls.contains(slot.module()) {
             module.callers.undeclared(&from.module, &module.name, path)?;

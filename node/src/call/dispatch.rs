@@ -169,15 +169,16 @@ impl<'a> Dispatch<'a> {
         {
             return Ok(answered);
         }
-        let not_here = || CallError::NotHere { module: slot.module().clone(), epoch: slot.epoch() }.into();
         match &*target {
             Target::Local(local) => self.attempt_here(local, search).await,
             Target::Hosts(hosts) if hosts.may_forward(self.arrival) => self.attempt_hosts(hosts, search).await,
             // The sending node should choose another host. This node waits only if the sender knows of a newer epoch.
-            Target::Hosts(hosts) if hosts.replicated && self.arrival.epoch <= hosts.epoch => Err(not_here()),
+            Target::Hosts(hosts) if hosts.replicated && self.arrival.epoch <= hosts.epoch => {
+                Err(self.not_here().into())
+            }
             Target::Hosts(_) => Ok(search.missed("this node has yet to hear where it is", Retry::AfterChange)),
             Target::External(external) => self.attempt_external(external, search).await,
-            Target::Pool(_) if is_forwarded => Err(not_here()),
+            Target::Pool(_) if is_forwarded => Err(self.not_here().into()),
             Target::Pool(hosts) => {
                 // The wait for a seat may be long, and must not keep an instance that has left.
                 let pool = Arc::clone(&hosts.pool);
@@ -234,6 +235,10 @@ impl<'a> Dispatch<'a> {
     /// A part of the request was sent, and is not remembered.
     fn take(&self, search: &mut Search<'_>) -> Result<Request, CallError> {
         search.request.take().ok_or_else(|| self.nowhere())
+    }
+
+    fn not_here(&self) -> CallError {
+        CallError::NotHere { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 
     fn nowhere(&self) -> CallError {

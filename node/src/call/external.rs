@@ -38,9 +38,16 @@ pub(super) struct ExternalCall<'a> {
     pub(super) location: &'a CallLocation,
 }
 
+/// The result of an attempt at one server, unless the call has failed.
+pub(super) enum ServerOutcome {
+    /// The head of the response has arrived.
+    Responded(Answer),
+    /// The server has not run the call, so another one may.
+    NotTaken { reason: String },
+}
+
 impl ExternalCall<'_> {
-    /// Sends the request to a server that was chosen from `among`. Returns the head of the answer, or the reason why the
-    /// server has not taken the call.
+    /// Sends the request to a server that was chosen from `among`.
     ///
     /// # Errors
     /// The call is in a loop, a layer has refused it, or its answer is lost or not valid.
@@ -51,7 +58,7 @@ impl ExternalCall<'_> {
         subchannel: &Subchannel,
         among: usize,
         mut request: Request,
-    ) -> Result<Result<Answer, String>, Status> {
+    ) -> Result<ServerOutcome, Status> {
         let Self { slot, upstream, method, .. } = *self;
         self.prepare(&mut request)?;
         let sent = match method.single_request {
@@ -64,7 +71,7 @@ impl ExternalCall<'_> {
             Ok(response) => {
                 let limit = AnswerLimit { module: slot.module().clone(), most: upstream.max_message };
                 let response = limit.apply(self.as_module(response)?, method.unary)?;
-                Ok(Ok(Answer { from: Some(from), ..Answer::of(response) }))
+                Ok(ServerOutcome::Responded(Answer { from: Some(from), ..Answer::of(response) }))
             }
             Err(SendError::Broken(error)) => {
                 // A stream of requests also breaks by a fault of its client.
@@ -78,7 +85,7 @@ impl ExternalCall<'_> {
                 }
                 Err(from.broken(slot, error).into())
             }
-            Err(not_run) => Ok(Err(not_run.reason())),
+            Err(not_run) => Ok(ServerOutcome::NotTaken { reason: not_run.reason() }),
         }
     }
 
@@ -108,8 +115,10 @@ impl ExternalCall<'_> {
     fn as_module(&self, mut response: Response) -> Result<Response, CallError> {
         let code = code_in(response.headers());
         // The timer of a tonic server may be quicker than this node's, and reports CANCELLED.
-        let is_late = |deadline| deadline <= Instant::now() + std::time::Duration::from_millis(1);
-        if code == Some(Code::Cancelled) && self.context.deadline.is_some_and(is_late) {
+        if code == Some(Code::Cancelled)
+            && let Some(deadline) = self.context.deadline
+            && deadline <= Instant::now() + std::time::Duration::from_millis(1)
+        {
             return Err(CallError::DeadlineExceeded);
         }
         if code.is_none() && response.status() != StatusCode::OK {

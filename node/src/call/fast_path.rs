@@ -105,7 +105,10 @@ fn takes_fast_path(hosts: &Hosts, method: MethodDelivery) -> bool {
 impl<'a> FastPath<'a> {
     /// Chooses the host, if calls of the method may take the fast path.
     pub(crate) fn to(slot: &'a Slot, hosts: &'a Hosts, method: MethodDelivery, context: CallContext) -> Option<Self> {
-        match takes_fast_path(hosts, method).then(|| hosts.choose(&[], &slot.facts().outliers))? {
+        if !takes_fast_path(hosts, method) {
+            return None;
+        }
+        match hosts.choose(&[], &slot.facts().outliers) {
             Choice::There(link) => {
                 Some(Self { slot, epoch: hosts.epoch, link, among: hosts.count(), delivery: method.delivery, context })
             }
@@ -184,10 +187,14 @@ impl<'a> FastPath<'a> {
         MuxCall { path, fields: frame::fields(fields), head: Some(frame::head(way, left)), ..MuxCall::default() }
     }
 
+    /// Returns the error for a response that breaks off, or is malformed.
+    fn broken(&self, error: impl ToString) -> Status {
+        Responder::Node(Arc::clone(self.link), Some(self.epoch)).broken(self.slot, error.to_string()).into()
+    }
+
     /// Sends a call to the host, and waits for the answer.
     async fn ask(&self, call: EncodedCall, requester: Requester, location: &CallLocation) -> Result<Attempt, Status> {
         let Self { slot, epoch, link, among, .. } = *self;
-        let broken = |error| Status::from(Responder::Node(Arc::clone(link), Some(epoch)).broken(slot, error));
         location.elsewhere(slot.shard().place(Locality::Remote));
         let in_transit = InTransit::new(slot, link);
         let sent = link.call(&slot.facts().name, call).await;
@@ -200,17 +207,17 @@ impl<'a> FastPath<'a> {
                     slot.shard().fence_off(Epoch(owner.fence));
                     remote_answer::fenced(slot, Some(Epoch(owner.epoch)))?;
                     probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&answer.body));
-                    let fields = frame::headers(answer.headers).map_err(|malformed| broken(malformed.to_string()))?;
+                    let fields = frame::headers(answer.headers).map_err(|malformed| self.broken(malformed))?;
                     slot.facts().outliers.note(slot.module(), || Host::Node(link.node.clone()), Code::Ok, among);
                     return Ok(Attempt::Message(fields, answer.body));
                 }
-                frame::response(answer).map_err(|malformed| broken(malformed.to_string()))?
+                frame::response(answer).map_err(|malformed| self.broken(malformed))?
             }
             Some(Ok(MuxResponse::Fetched(response))) => response,
             None | Some(Err(SendError::NotSent(..) | SendError::NotRun(_))) => {
                 return Ok(Attempt::NotRun(Retry::AtOnce));
             }
-            Some(Err(SendError::Broken(error))) => return Err(broken(error)),
+            Some(Err(SendError::Broken(error))) => return Err(self.broken(error)),
         };
         Ok(remote_answer::judge(slot, link, epoch, 0, response)?.judged(slot, among, requester))
     }

@@ -214,7 +214,10 @@ impl IncomingCall {
                 deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
             }
         };
-        let answer = requests.as_deref().and_then(RequestStream::fault).map_or(answer, Err);
+        let answer = match requests.as_deref().and_then(RequestStream::fault) {
+            Some(fault) => Err(fault),
+            None => answer,
+        };
         let Answer { mut response, pass, from, shard } = match answer {
             Ok(answer) => answer,
             Err(status) => return refuse(status, &mut recorder, call_id),
@@ -228,7 +231,10 @@ impl IncomingCall {
         let of_node = headers::is_of_a_node(response.headers());
         let may_be_endless = read_head(&slot, response.headers_mut(), &mut recorder);
         let passes_through = from.is_some() && !method.unary;
-        if let Some(in_flight) = self.in_flight.as_mut().filter(|_| passes_through && may_be_endless) {
+        if passes_through
+            && may_be_endless
+            && let Some(in_flight) = &mut self.in_flight
+        {
             in_flight.pass_through();
         }
         let response = response.map(|body| {
@@ -244,7 +250,7 @@ impl IncomingCall {
             body.recorder = Some(recorder);
             Body::new(body)
         });
-        let response = with_call_id(response, call_id.filter(|_| of_node));
+        let response = if of_node { with_call_id(response, call_id) } else { response };
         if method.unary && self.origin == Origin::Client { response::drain(response).await } else { response }
     }
 
@@ -254,7 +260,7 @@ impl IncomingCall {
     }
 
     fn recorder(&mut self, path: &str, method: MethodDelivery) -> CallRecorder {
-        let source = self.source.take().filter(|_| !self.slot.is_built_in());
+        let source = if self.slot.is_built_in() { None } else { self.source.take() };
         let unary = method.unary || self.slot.service.is_web;
         self.slot.recorder(path, self.origin, unary, source.as_ref().map(Source::as_str))
     }
@@ -287,7 +293,7 @@ impl IncomingCall {
         }
         let kept = method.delivery == Delivery::Dedupe;
         delivery::identify(self.request.headers_mut(), kept)?;
-        let call_id = kept.then(|| self.request.headers().get(CALL_ID).cloned()).flatten();
+        let call_id = if kept { self.request.headers().get(CALL_ID).cloned() } else { None };
         Ok(CallTerms { context, deadline, call_id })
     }
 
@@ -323,9 +329,8 @@ impl IncomingCall {
 
     /// Finds the shards that the call is for, and goes on to the slot of its shard. Returns `None` for an unknown method.
     async fn address(&mut self, path: &str) -> Result<Option<Address>, Status> {
-        let Some((router, lookup)) = self.slot.router().and_then(|it| Some((it, it.methods.get(path)?))) else {
-            return Ok(None);
-        };
+        let Some(router) = self.slot.router() else { return Ok(None) };
+        let Some(lookup) = router.methods.get(path) else { return Ok(None) };
         let address = match lookup {
             Lookup::Each => Address::Each(self.arrival.range.unwrap_or(self.slot.shard().range)),
             Lookup::Any => {
@@ -400,7 +405,7 @@ pub(crate) async fn serve_local(call: IncomingCall) -> Response {
 /// Tells the recorder what the head of an answer says. Returns whether the body may have no end.
 fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> bool {
     head.remove(header::CONTENT_LENGTH);
-    let page = slot.service.is_web.then(|| Page::of(head)).flatten();
+    let page = if slot.service.is_web { Page::of(head) } else { None };
     if let Some(page) = page {
         recorder.answered(page, |route| slot.service.route(route));
     }

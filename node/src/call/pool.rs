@@ -13,7 +13,7 @@ use std::{any::Any, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use outpost_proto::{
     cluster::v1::{ReserveRequest, pool_client::PoolClient},
-    id::ModuleName,
+    id::{Epoch, ModuleName},
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
@@ -26,7 +26,7 @@ use tower::{service_fn, util::BoxCloneService};
 use super::{balance::Hosts, outliers::Host};
 use crate::{
     context::arrival::Arrival,
-    host::{fair_queue::FairQueue, queue::QueueLimits},
+    host::{fair_queue::FairQueue, local::Local, queue::QueueLimits},
     link::{Link, RETRY},
 };
 
@@ -64,6 +64,13 @@ pub(super) struct Demand(Arc<Pool>);
 pub(super) struct Seat {
     pub(super) host: Hosts,
     _reservation: Box<dyn Any + Send + Sync>,
+}
+
+impl Seat {
+    /// Returns a seat at one host: the only one of `links`, or the instance `here`.
+    fn new(epoch: Epoch, links: Vec<Arc<Link>>, here: Option<Local>, reservation: Box<dyn Any + Send + Sync>) -> Self {
+        Self { host: Hosts::new(epoch, true, links, 1, here, 0), _reservation: reservation }
+    }
 }
 
 impl Pool {
@@ -109,25 +116,22 @@ impl Pool {
 
     /// Waits for a seat at any of these hosts that is not `ejected`. Dropping the future withdraws all requests.
     pub(super) async fn reserve(&self, module: &ModuleName, hosts: &Hosts, ejected: &[Host]) -> Seat {
-        let only = |links: Vec<Arc<Link>>, here| Hosts::new(hosts.epoch, true, links, 1, here, 0);
         let mut asked = FuturesUnordered::new();
-        let is_avoided = |link: &Link| ejected.contains(&Host::Node(link.node.clone()));
         let is_here = hosts.here.is_some() && !ejected.contains(&Host::Here);
         // An ejected host is better than none.
-        let asks_all = !is_here && hosts.links.iter().all(|link| link.is_down() || is_avoided(link));
+        let asks_all = !is_here && hosts.links.iter().all(|link| link.is_down() || is_ejected(link, ejected));
         if is_here || asks_all && hosts.here.is_some() {
-            asked.push(
-                self.own_seat()
-                    .map(|seat| Seat { host: only(Vec::new(), hosts.here.clone()), _reservation: Box::new(seat) })
-                    .boxed(),
-            );
+            let ask =
+                self.own_seat().map(|seat| Seat::new(hosts.epoch, Vec::new(), hosts.here.clone(), Box::new(seat)));
+            asked.push(ask.boxed());
         }
-        for (index, link) in hosts.links.iter().filter(|link| asks_all || !is_avoided(link)).enumerate() {
+        for (index, link) in hosts.links.iter().filter(|link| asks_all || !is_ejected(link, ejected)).enumerate() {
             let ask = async move {
                 if index >= GROUP {
                     sleep(GROUP_PAUSE * (index / GROUP) as u32).await;
                 }
-                Seat { _reservation: seat_at(link, module).await, host: only(vec![Arc::clone(link)], None) }
+                let reservation = seat_at(link, module).await;
+                Seat::new(hosts.epoch, vec![Arc::clone(link)], None, reservation)
             };
             asked.push(ask.boxed());
         }
@@ -142,6 +146,10 @@ impl Drop for Demand {
     fn drop(&mut self) {
         self.0.meter().calls -= 1;
     }
+}
+
+fn is_ejected(link: &Link, ejected: &[Host]) -> bool {
+    ejected.contains(&Host::Node(link.node.clone()))
 }
 
 /// Waits for a seat at another node. Asks again while that node can't be reached, or does not serve the module yet.

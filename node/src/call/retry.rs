@@ -86,7 +86,8 @@ impl Tries {
             Delivery::Dedupe => found,
         };
         // The budget counts the error even if this call may not be made again.
-        (budget.failed() && harmless && self.0 < MAX_TRIES).then(|| RETRY.jittered(self.0))
+        let is_within_budget = budget.failed();
+        if is_within_budget && harmless && self.0 < MAX_TRIES { Some(RETRY.jittered(self.0)) } else { None }
     }
 }
 
@@ -106,8 +107,8 @@ impl TryOutcome {
             Ok(headers) => (headers::is_not_executed(headers), headers::may_have_run(headers)),
             Err(status) => {
                 let outcome = status.metadata().get(keys::OUTCOME);
-                let is = |value: &str| outcome.is_some_and(|outcome| outcome == value);
-                (is(headers::NOT_EXECUTED), is(headers::UNKNOWN) && status.code() == Code::Unavailable)
+                let is_unknown = outcome.is_some_and(|outcome| outcome == headers::UNKNOWN);
+                (headers::is_not_executed(status.metadata().as_ref()), is_unknown && status.code() == Code::Unavailable)
             }
         };
         match (not_run, may_have_run) {
@@ -123,14 +124,14 @@ impl TryOutcome {
 ///
 /// # Errors
 /// The reason why the answer broke off.
-pub(crate) async fn arrived(response: Response) -> Result<Response, String> {
+pub(crate) async fn arrived(response: Response) -> Result<Response, Status> {
     let (mut parts, mut body) = response.into_parts();
     let mut frames = Vec::new();
     let mut size = 0;
     while size <= MAX_REMEMBERED {
         match body.frame().await {
             None => break,
-            Some(Err(broken)) => return Err(broken.message().to_owned()),
+            Some(Err(broken)) => return Err(broken),
             Some(Ok(frame)) => {
                 if let Some(trailers) = frame.trailers_ref().filter(|trailers| headers::is_of_a_node(trailers)) {
                     parts.headers.extend(trailers.clone());

@@ -161,14 +161,16 @@ impl Route {
         path: &'static str,
         metadata: Option<&mut MetadataMap>,
     ) -> Result<HandleCall<'a>, Status> {
-        let refused = |error: CallError| self.refused(path, error);
         if let Some(from) = &self.from {
             let module = self.slot.facts();
-            module.callers.admits_caller(from, &module.name, path).map_err(|denied| refused(denied.into()))?;
+            module
+                .callers
+                .admits_caller(from, &module.name, path)
+                .map_err(|denied| self.refused(path, CallError::from(denied)))?;
         }
         let (context, deadline) = match metadata {
-            None => CallContext::of_call(None).map_err(refused)?,
-            Some(metadata) => context_of(metadata).map_err(refused)?,
+            None => CallContext::of_call(None).map_err(|error| self.refused(path, error))?,
+            Some(metadata) => context_of(metadata).map_err(|error| self.refused(path, error))?,
         };
         let target = slot.target();
         let is_inside = match &**target {

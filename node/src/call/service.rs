@@ -91,7 +91,10 @@ impl ServiceFacts {
     pub(crate) fn route(&self, route: &str) -> Option<Arc<Series>> {
         let methods = &self.observer.methods;
         let from = Source::Clients.as_str();
-        methods.find(route, from).or_else(|| (methods.len() < MAX_ROUTES).then(|| methods.open(route, from)))
+        match methods.find(route, from) {
+            None if methods.len() < MAX_ROUTES => Some(methods.open(route, from)),
+            found => found,
+        }
     }
 
     /// Returns the series of a method and a caller. Unknown methods share one, so callers can't add series.

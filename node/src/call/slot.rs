@@ -94,21 +94,23 @@ impl Slot {
 
     /// Replaces this slot by one for each new shard. Calls that wait here go on there.
     pub(crate) fn split(&self, count: u16) -> &[Arc<Self>] {
-        let child = |shard: &Arc<Shard>| {
-            Arc::new(Self {
-                service: Arc::clone(&self.service),
-                module: Arc::clone(&self.module),
-                shard: Arc::clone(shard),
-                children: OnceLock::new(),
-                built_in: false,
-                target: ArcSwap::from_pointee(Target::Starting),
-                changed: Notify::new(),
-                startup: Arc::clone(&self.startup),
-            })
-        };
-        let children = self.children.get_or_init(|| self.shard.split(count).iter().map(child).collect());
+        let shards = self.shard.split(count);
+        let children = self.children.get_or_init(|| shards.iter().map(|shard| self.child(shard)).collect());
         self.set(Target::Split);
         children
+    }
+
+    fn child(&self, shard: &Arc<Shard>) -> Arc<Self> {
+        Arc::new(Self {
+            service: Arc::clone(&self.service),
+            module: Arc::clone(&self.module),
+            shard: Arc::clone(shard),
+            children: OnceLock::new(),
+            built_in: false,
+            target: ArcSwap::from_pointee(Target::Starting),
+            changed: Notify::new(),
+            startup: Arc::clone(&self.startup),
+        })
     }
 
     /// Returns the slot of the shard that owns a hash.

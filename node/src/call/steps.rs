@@ -1,7 +1,7 @@
 //! The steps that every call path takes before and after a module runs.
 //!
 //! ```text
-//! Slot::recorder ─▶ CallRecorder::observe ─▶ Slot::admit ─▶ Execution::run ─▶ Shard::release ─▶ Slot::succeeded
+//! Slot::recorder ─▶ CallRecorder::observe ─▶ Slot::admit ─▶ Execution::run ─▶ Shard::prepare_response ─▶ Slot::succeeded
 //! ```
 //! None of these functions is `async`, so they add no state to the future of a call.
 

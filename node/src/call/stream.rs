@@ -8,7 +8,7 @@ use std::{
     future::poll_fn,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use tokio::time::{Instant, Sleep};
@@ -111,9 +111,8 @@ impl<T> LocalStream<T> {
     fn poll_module(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
         let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
-        let moved = || self.slot.shard().goes_on(epoch);
         if self.pass.as_ref().is_some_and(Pass::is_cut) {
-            return Poll::Ready(Some(Err(moved().into())));
+            return Poll::Ready(Some(Err(self.slot.shard().goes_on(epoch).into())));
         }
         let next = match panics::run(self.slot.shard(), self.path, self.context, || stream.as_mut().poll_next(cx)) {
             // An error of code OK ends the stream without an error, as it would on a wire.
@@ -123,7 +122,10 @@ impl<T> LocalStream<T> {
         };
         let Some(pass) = &mut self.pass else { return next };
         match next {
-            Poll::Pending => pass.poll_cut(cx).map(|()| Some(Err(moved().into()))),
+            Poll::Pending => {
+                ready!(pass.poll_cut(cx));
+                Poll::Ready(Some(Err(self.slot.shard().goes_on(epoch).into())))
+            }
             Poll::Ready(next) => {
                 self.slot.shard().may_answer(pass)?;
                 Poll::Ready(next)

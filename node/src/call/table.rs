@@ -21,8 +21,10 @@ impl Table {
         // Each call comes here, and `rsplit_once` takes more instructions than this search.
         let slash = path.bytes().rposition(|byte| byte == b'/').unwrap_or_default();
         let (service, method) = path.split_at(slash);
-        let service = service.strip_prefix('/').filter(|_| method != "/");
-        let service = service.ok_or_else(|| CallError::NotAMethod(path.to_owned()))?;
+        let service = match service.strip_prefix('/') {
+            Some(service) if method != "/" => service,
+            _ => return Err(CallError::NotAMethod(path.to_owned())),
+        };
         self.service(service).map_err(|unknown| match service.contains('/') {
             true => CallError::NotAMethod(path.to_owned()),
             false => unknown,

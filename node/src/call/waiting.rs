@@ -65,7 +65,7 @@ impl<'a> ModuleWait<'a> {
         starts: bool,
         request: &RememberedRequest,
     ) -> Result<(), CallError> {
-        let until = self.until.filter(|_| !starts);
+        let until = if starts { None } else { self.until };
         if until.is_some_and(|until| until <= Instant::now()) {
             return Err(CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch() });
         }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, UNIX_EPOCH},
@@ -12,6 +13,7 @@ use outpost_proto::{admin::v1::Subscriber, id::ModuleName};
 
 use super::{exit, json, print};
 use crate::{
+    BoxError,
     architecture::{Day, Finding, Rules, Structure, excuses},
     config::{CallersMode, Settings},
     machine::clock,
@@ -51,24 +53,40 @@ enum Output {
     Json,
 }
 
+/// The reasons why a check can't run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("there is no {}; name the file with the rules, or begin with an empty one", .0.display())]
+    NoRules(PathBuf),
+    #[error("can't read {}: {error}", path.display())]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error("{}: {error}", path.display())]
+    Invalid { path: PathBuf, error: BoxError },
+    #[error("{0} is over; choose the day by which the violations will be gone")]
+    DayIsOver(Day),
+    #[error("{} has a baseline already, which may only shrink; mend the new violations", .0.display())]
+    HasBaseline(PathBuf),
+    /// The date of the system clock can't be parsed.
+    #[error(transparent)]
+    Clock(BoxError),
+}
+
 /// Checks the program. The error describes a file that can't be used.
-pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
+pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, CheckError> {
     let file = args.rules.display();
     if !args.rules.exists() {
-        return Err(format!("there is no {file}; name the file with the rules, or begin with an empty one"));
+        return Err(CheckError::NoRules(args.rules.clone()));
     }
     let rules = read(&args.rules, Rules::parse)?;
-    let violations =
-        rules.violations(&structure(app, program, settings)?).map_err(|error| format!("{file}: {error}"))?;
-    let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string().parse()?;
+    let violations = rules
+        .violations(&structure(app, program, settings)?)
+        .map_err(|error| CheckError::Invalid { path: args.rules.clone(), error: error.into() })?;
+    let today = humantime::format_rfc3339(UNIX_EPOCH + Duration::from_millis(clock::wall().0)).to_string();
+    let today = today.parse::<Day>().map_err(|error| CheckError::Clock(error.into()))?;
     match args.baseline {
-        Some(until) if until < today => {
-            return Err(format!("{until} is over; choose the day by which the violations will be gone"));
-        }
+        Some(until) if until < today => return Err(CheckError::DayIsOver(until)),
         Some(until) if rules.exceptions() == 0 => return Ok(print(&excuses(&violations, until))),
-        Some(_) => {
-            return Err(format!("{file} has a baseline already, which may only shrink; mend the new violations"));
-        }
+        Some(_) => return Err(CheckError::HasBaseline(args.rules.clone())),
         None => {}
     }
     let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
@@ -107,18 +125,19 @@ fn text(Finding { rule, at, problem, remedy, .. }: &Finding) -> String {
     format!("error[{rule}]: {at}: {problem}\n  help: {remedy}\n\n")
 }
 
-fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("can't read {}: {error}", path.display()))?;
-    parse(&text).map_err(|error| format!("{}: {error}", path.display()))
+fn read<T, E: Into<BoxError>>(path: &Path, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, CheckError> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| CheckError::Unreadable { path: path.to_owned(), error })?;
+    parse(&text).map_err(|error| CheckError::Invalid { path: path.to_owned(), error: error.into() })
 }
 
-fn policy(app: &App, program: &Program, settings: &Settings) -> Result<Policy, String> {
+fn policy(app: &App, program: &Program, settings: &Settings) -> Result<Policy, CheckError> {
     let Some(path) = &settings.callers.policy else { return Ok(Policy::default()) };
     read(path, |text| {
         let policy = Policy::parse(text)?;
         // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
         fits(&policy, &crate::node::modules::services(app, program), true, true)?;
-        Ok(policy)
+        Ok::<_, BoxError>(policy)
     })
 }
 
@@ -127,7 +146,7 @@ pub(super) fn client_methods(
     app: &App,
     program: &Program,
     settings: &Settings,
-) -> Result<BTreeMap<ModuleName, Vec<String>>, String> {
+) -> Result<BTreeMap<ModuleName, Vec<String>>, CheckError> {
     let policy = policy(app, program, settings)?;
     let mut methods = BTreeMap::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
@@ -142,14 +161,17 @@ pub(super) fn client_methods(
     Ok(methods)
 }
 
-fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, String> {
+fn structure(app: &App, program: &Program, settings: &Settings) -> Result<Structure, CheckError> {
     let policy = policy(app, program, settings)?;
     let edges = program.calls.iter().flat_map(|(from, callees)| callees.iter().map(|to| (from.clone(), to.clone())));
     let mut refused_events = Vec::new();
     for (module, from) in app.modules.iter().zip(&program.names) {
         for Subscriber { module: to, method, .. } in subscribers::of(module, app) {
-            let to = ModuleName::parse(&to).ok().filter(|to| !policy.admits(from, to, &method));
-            refused_events.extend(to.map(|to| (from.clone(), to, method)));
+            if let Ok(to) = ModuleName::parse(&to)
+                && !policy.admits(from, &to, &method)
+            {
+                refused_events.push((from.clone(), to, method));
+            }
         }
     }
     Ok(Structure {

@@ -7,11 +7,13 @@ use std::{
 
 use outpost_json::{Api, Comments, openapi};
 
-use super::{check, json, print};
+use super::{
+    check::{self, CheckError},
+    json, print,
+};
 use crate::{config::Settings, context::descriptors, module::program::Program, node::app::App};
 
-pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, String> {
-    let warn = |problem: &str| eprintln!("{}: warning: {problem}", app.name);
+pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<ExitCode, CheckError> {
     let open = check::client_methods(app, program, settings)?;
     let mut known = BTreeMap::new();
     for module in app.modules.iter().filter(|module| module.mount.is_none() && open.contains_key(module.name.as_str()))
@@ -19,21 +21,25 @@ pub(super) fn run(app: &App, program: &Program, settings: &Settings) -> Result<E
         for service in &module.services {
             match module.descriptors_of(service) {
                 Some(set) => drop(known.insert(service.clone(), set)),
-                None => warn(&format!("`{service}` is left out; give its module `.descriptors(..)`")),
+                None => warn(app, &format!("`{service}` is left out; give its module `.descriptors(..)`")),
             }
         }
     }
     let api = Api::new(&known, outpost_proto::descriptors::decode);
     for problem in api.problems.iter() {
-        warn(problem);
+        warn(app, problem);
     }
     let mut comments = Comments::default();
     for (service, set) in &known {
         comments.add(descriptors::comments(service).unwrap_or(set));
     }
     if open.is_empty() {
-        warn("no method is public; register a module with `.public()` or `.public_methods([..])`");
+        warn(app, "no method is public; register a module with `.public()` or `.public_methods([..])`");
     }
     let paths: BTreeSet<String> = open.into_values().flatten().collect();
     Ok(print(&json(&openapi(&api, |path| paths.contains(path), &comments, &app.name, &app.version))))
+}
+
+fn warn(app: &App, problem: &str) {
+    eprintln!("{}: warning: {problem}", app.name);
 }

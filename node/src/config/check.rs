@@ -8,26 +8,32 @@ use super::{
     CallerSettings, ClientCertificates, ClusterSettings, IngressSettings, PlainGossip, Seed, Settings, TrustSettings,
 };
 
-/// The receiver of each invalid setting's key, and of the problem.
-type Report<'a> = &'a mut dyn FnMut(&'static str, &str);
+/// The key of each invalid setting, with the problem.
+#[derive(Default)]
+struct Faults(Vec<(&'static str, String)>);
+
+impl Faults {
+    fn add(&mut self, key: &'static str, problem: &str) {
+        self.0.push((key, problem.to_owned()));
+    }
+}
 
 impl Settings {
     /// Returns the key of each invalid setting, with the problem.
     pub(super) fn faults(&self) -> Vec<(&'static str, String)> {
-        let mut faults = Vec::new();
-        let fault: Report<'_> = &mut |key, problem| faults.push((key, problem.to_owned()));
-        self.check_times(fault);
-        self.check_node(fault);
-        check_cluster(&self.cluster, fault);
-        self.check_listeners(fault);
-        check_trust(&self.trust, fault);
-        check_callers(&self.callers, fault);
-        check_ingress(&self.ingress, fault);
-        self.check_output(fault);
-        faults
+        let mut faults = Faults::default();
+        self.check_times(&mut faults);
+        self.check_node(&mut faults);
+        check_cluster(&self.cluster, &mut faults);
+        self.check_listeners(&mut faults);
+        check_trust(&self.trust, &mut faults);
+        check_callers(&self.callers, &mut faults);
+        check_ingress(&self.ingress, &mut faults);
+        self.check_output(&mut faults);
+        faults.0
     }
 
-    fn check_times(&self, fault: Report<'_>) {
+    fn check_times(&self, faults: &mut Faults) {
         let Self { node, cluster, ingress, store, checkpoints, .. } = self;
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
@@ -45,46 +51,46 @@ impl Settings {
             ("ingress.message_timeout", ingress.message_timeout),
         ] {
             if span.get().is_zero() {
-                fault(key, "must be longer than zero");
+                faults.add(key, "must be longer than zero");
             }
         }
         if ingress.stop_delay.get() > node.stop_timeout.get() / 2 {
-            fault(
+            faults.add(
                 "ingress.stop_delay",
                 "must be at most half of `node.stop_timeout`, or calls in flight have no time left",
             );
         }
     }
 
-    fn check_node(&self, fault: Report<'_>) {
+    fn check_node(&self, faults: &mut Faults) {
         let Self { node, supervision, .. } = self;
         if node.max_activations == 0 {
-            fault("node.max_activations", "must be at least 1");
+            faults.add("node.max_activations", "must be at least 1");
         }
         if !(50..=3_600_000).contains(&supervision.stall.get().as_millis()) {
-            fault("supervision.stall", "must be from 50ms to 1h: the node looks at its threads every 50ms");
+            faults.add("supervision.stall", "must be from 50ms to 1h: the node looks at its threads every 50ms");
         }
         if supervision.stuck.get().as_secs() == 0 || supervision.stuck.get() < supervision.stall.get() {
-            fault("supervision.stuck", "must be at least 1s, and no shorter than `supervision.stall`");
+            faults.add("supervision.stuck", "must be at least 1s, and no shorter than `supervision.stall`");
         }
         if node.worker_threads > 1024 {
-            fault("node.worker_threads", "must be 1024 at the most; 0 is one thread a core");
+            faults.add("node.worker_threads", "must be 1024 at the most; 0 is one thread a core");
         }
         for (key, value) in &node.labels {
             if key.is_empty() || key.len() > 63 || value.len() > 255 {
-                fault("node.labels", "a label is a key of 1 to 63 bytes and a value of 255 bytes at the most");
+                faults.add("node.labels", "a label is a key of 1 to 63 bytes and a value of 255 bytes at the most");
             }
         }
         if node.labels.len() > 64 {
-            fault("node.labels", "there may be 64 labels at the most");
+            faults.add("node.labels", "there may be 64 labels at the most");
         }
     }
 
-    fn check_listeners(&self, fault: Report<'_>) {
+    fn check_listeners(&self, faults: &mut Faults) {
         let Self { cluster, trust, ingress, admin, metrics, .. } = self;
-        let open = !cluster.listen.address().ip().is_loopback();
+        let open = !cluster.listen.is_loopback();
         if open && !cluster.plaintext_beyond_loopback && trust.is_set() && !trust.seals() {
-            fault(
+            faults.add(
                 "cluster.listen",
                 "is reachable from other machines, and everybody on the way can read and forge gossip; set \
                  `trust.gossip_keys` and leave `trust.plain_gossip` alone, or accept the risk with \
@@ -92,7 +98,7 @@ impl Settings {
             );
         }
         if open && !cluster.plaintext_beyond_loopback && !trust.is_set() {
-            fault(
+            faults.add(
                 "cluster.listen",
                 "is reachable from other machines, and everybody on the way can read and change calls and placement; \
                  set `trust.certificate`, `trust.key` and `trust.authorities`, or accept the risk with \
@@ -102,34 +108,35 @@ impl Settings {
         if let Some(advertise) = &cluster.advertise {
             let unspecified = advertise.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
             if unspecified || !matches!(Seed::parse(advertise), Ok(Seed::Host(_))) {
-                fault(
+                faults.add(
                     "cluster.advertise",
                     "must be an address or a name that other nodes can connect to, with its port: \"node-1.example:7002\"",
                 );
             }
         }
         if cluster.listen.address().ip().is_unspecified() && cluster.advertise.is_none() {
-            fault("cluster.listen", "is no address that other nodes can connect to; set `cluster.advertise` to one");
+            faults
+                .add("cluster.listen", "is no address that other nodes can connect to; set `cluster.advertise` to one");
         }
-        let open = !ingress.listen.address().ip().is_loopback();
+        let open = !ingress.listen.is_loopback();
         if open && ingress.tls.is_none() && !ingress.plaintext_beyond_loopback {
-            fault(
+            faults.add(
                 "ingress.listen",
                 "is reachable from other machines, and without TLS everybody on the way can read and change calls; \
                  set `ingress.tls.certificate` and `ingress.tls.key`, or accept the risk with \
                  `ingress.plaintext_beyond_loopback = true`",
             );
         }
-        if !admin.listen.address().ip().is_loopback() && !trust.is_set() {
-            fault(
+        if !admin.listen.is_loopback() && !trust.is_set() {
+            faults.add(
                 "admin.listen",
                 "must be a loopback address, such as \"127.0.0.1:7001\": without certificates (`trust.certificate`), \
                  whoever reaches it is trusted",
             );
         }
-        let open = metrics.listen.is_some_and(|listen| !listen.address().ip().is_loopback());
+        let open = metrics.listen.is_some_and(|listen| !listen.is_loopback());
         if open && !metrics.plaintext_beyond_loopback {
-            fault(
+            faults.add(
                 "metrics.listen",
                 "is reachable from other machines, and whoever reaches it can read the names of modules and nodes, and how \
                  busy they are; accept that with `metrics.plaintext_beyond_loopback = true`",
@@ -137,123 +144,127 @@ impl Settings {
         }
     }
 
-    fn check_output(&self, fault: Report<'_>) {
+    fn check_output(&self, faults: &mut Faults) {
         let Self { checkpoints, log, .. } = self;
         if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
-            fault("checkpoints.url", "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"");
+            faults.add(
+                "checkpoints.url",
+                "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"",
+            );
         }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
             let problem = format!("{error}; write a level (error, warn, info, debug, trace), or `warn,shop=debug`");
-            fault("log.filter", &problem);
+            faults.add("log.filter", &problem);
         }
     }
 }
 
-fn check_cluster(cluster: &ClusterSettings, fault: Report<'_>) {
+fn check_cluster(cluster: &ClusterSettings, faults: &mut Faults) {
     if cluster.name.len() > 63 {
-        fault("cluster.name", "must be 63 bytes at the most");
+        faults.add("cluster.name", "must be 63 bytes at the most");
     }
     if !matches!(cluster.max_voters, 1 | 3 | 5) {
-        fault("cluster.max_voters", "must be 1, 3 or 5: with an even number, one more can fail no more nodes");
+        faults.add("cluster.max_voters", "must be 1, 3 or 5: with an even number, one more can fail no more nodes");
     }
     if !(50..=10_000).contains(&cluster.gossip_interval.get().as_millis()) {
-        fault("cluster.gossip_interval", "must be from 50ms to 10s");
+        faults.add("cluster.gossip_interval", "must be from 50ms to 10s");
     }
     if !(4.0..=100.0).contains(&cluster.gossip_phi) {
-        fault("cluster.gossip_phi", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
+        faults.add("cluster.gossip_phi", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
     }
     if cluster.max_moves == 0 {
-        fault("cluster.max_moves", "must be at least 1, or nothing can move");
+        faults.add("cluster.max_moves", "must be at least 1, or nothing can move");
     }
     if cluster.handover_timeout.get() <= cluster.seal_timeout.get() {
-        fault(
+        faults.add(
             "cluster.handover_timeout",
             "must be longer than `cluster.seal_timeout`, which is a part of it: raise both",
         );
     }
     if !(1..=300).contains(&cluster.lease.get().as_secs()) {
-        fault("cluster.lease", "must be from 1s to 5m");
+        faults.add("cluster.lease", "must be from 1s to 5m");
     }
     for seed in &cluster.seeds {
         if let Err(error) = Seed::parse(seed) {
-            fault("cluster.seeds", &format!("`{seed}` is no seed: {error}"));
+            faults.add("cluster.seeds", &format!("`{seed}` is no seed: {error}"));
         }
     }
     let voters: BTreeSet<_> = cluster.initial_voters.iter().collect();
     if voters.len() != cluster.initial_voters.len() || !matches!(voters.len(), 0 | 1 | 3 | 5) {
-        fault("cluster.initial_voters", "must be the names of 1, 3 or 5 different nodes");
+        faults.add("cluster.initial_voters", "must be the names of 1, 3 or 5 different nodes");
     }
 }
 
-fn check_trust(trust: &TrustSettings, fault: Report<'_>) {
+fn check_trust(trust: &TrustSettings, faults: &mut Faults) {
     for (key, path) in [
         ("trust.certificate", &trust.certificate),
         ("trust.key", &trust.key),
         ("trust.authorities", &trust.authorities),
     ] {
         if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
-            fault(key, "is missing: a certificate, its key and the authorities go together");
+            faults.add(key, "is missing: a certificate, its key and the authorities go together");
         }
     }
     if trust.revocations.is_some() && trust.authorities.is_none() {
-        fault("trust.revocations", "is of use only with `trust.authorities`");
+        faults.add("trust.revocations", "is of use only with `trust.authorities`");
     }
     if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
-        fault("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
+        faults.add("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
     }
 }
 
-fn check_callers(callers: &CallerSettings, fault: Report<'_>) {
+fn check_callers(callers: &CallerSettings, faults: &mut Faults) {
     if let Some(tokens) = &callers.tokens {
         if tokens.issuer.is_empty() {
-            fault("callers.tokens.issuer", "must name the one whose tokens are believed, as their claim `iss` does");
+            faults
+                .add("callers.tokens.issuer", "must name the one whose tokens are believed, as their claim `iss` does");
         }
         if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
-            fault("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
+            faults.add("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
         }
         if tokens.algorithms.is_empty() {
-            fault("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
+            faults.add("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
         }
         if tokens.leeway.get().as_secs() > 600 {
-            fault("callers.tokens.leeway", "must be 10m at the most");
+            faults.add("callers.tokens.leeway", "must be 10m at the most");
         }
     }
 }
 
-fn check_ingress(ingress: &IngressSettings, fault: Report<'_>) {
+fn check_ingress(ingress: &IngressSettings, faults: &mut Faults) {
     if let Some(tls) = &ingress.tls
         && tls.client_certificates == ClientCertificates::Required
         && tls.client_authorities.is_none()
     {
-        fault("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
+        faults.add("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
     }
     if let Some(tls) = &ingress.tls
         && tls.client_revocations.is_some()
         && tls.client_authorities.is_none()
     {
-        fault("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
+        faults.add("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
     }
     if ingress.max_connections == 0 {
-        fault("ingress.max_connections", "must be at least 1, or no client can connect");
+        faults.add("ingress.max_connections", "must be at least 1, or no client can connect");
     }
     if ingress.max_concurrent_streams == 0 {
-        fault("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
+        faults.add("ingress.max_concurrent_streams", "must be at least 1, or no client can call");
     }
     if !(1..=u64::from(u32::MAX)).contains(&ingress.max_message_size.bytes()) {
-        fault("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
+        faults.add("ingress.max_message_size", "must be from 1 byte to 4 GiB, what a gRPC message can announce");
     } else if ingress.max_request_bytes.bytes() < (4 * ingress.max_message_size.bytes()).max(1 << 20) {
-        fault("ingress.max_request_bytes", "must be at least 1MiB, and four times `ingress.max_message_size`");
+        faults.add("ingress.max_request_bytes", "must be at least 1MiB, and four times `ingress.max_message_size`");
     }
     if ingress.client_address_header.as_deref().is_some_and(|name| http::HeaderName::try_from(name).is_err()) {
-        fault("ingress.client_address_header", "is not the name of a header; write `x-forwarded-for`, say");
+        faults.add("ingress.client_address_header", "is not the name of a header; write `x-forwarded-for`, say");
     }
     if !(1024..=16 << 20).contains(&ingress.max_header_list_size.bytes()) {
-        fault("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
+        faults.add("ingress.max_header_list_size", "must be from 1 KiB to 16 MiB");
     }
     for origin in &ingress.allowed_origins {
         let web = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
         if origin != "*" && !web.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
-            fault(
+            faults.add(
                 "ingress.allowed_origins",
                 "an origin is a scheme, a host and perhaps a port, without a path: \"https://shop.example\"; \
                  or \"*\" for every origin",

@@ -67,6 +67,18 @@ pub enum Origin {
     Flag(String),
 }
 
+impl Origin {
+    /// Returns the rank of the source. A higher one overrides a lower one.
+    fn precedence(&self) -> u8 {
+        match self {
+            Self::Default => 0,
+            Self::File(..) => 1,
+            Self::Environment(_) => 2,
+            Self::Flag(_) => 3,
+        }
+    }
+}
+
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -123,12 +135,8 @@ impl Layers {
     fn read_file(&mut self, path: &Path, tree: &mut Table) -> Result<(), ConfigError> {
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), error: error.to_string() })?;
-        let syntax = |error: toml::de::Error| {
-            let (line, column) = place(&text, error.span().map_or(0, |span| span.start));
-            ConfigError::Syntax { path: path.to_owned(), line, column, problem: error.message().to_owned() }
-        };
-        *tree = text.parse::<Table>().map_err(syntax)?;
-        let spans = DeTable::parse(&text).map_err(syntax)?;
+        *tree = text.parse::<Table>().map_err(|error| syntax_error(path, &text, &error))?;
+        let spans = DeTable::parse(&text).map_err(|error| syntax_error(path, &text, &error))?;
         self.note_lines("", spans.get_ref(), &text, &Arc::from(path));
         Ok(())
     }
@@ -147,10 +155,10 @@ impl Layers {
     fn set(&mut self, tree: &mut Table, key: &str, text: &str, origin: Origin) -> Result<(), ConfigError> {
         let mut at = tree;
         let mut parts: Vec<&str> = key.split('.').collect();
-        let last = parts.pop().filter(|last| !last.is_empty());
-        let (Some(last), true) = (last, parts.iter().all(|part| !part.is_empty())) else {
+        if parts.contains(&"") {
             return Err(ConfigError::Unknown { origin, key: key.to_owned(), suggestion: None });
-        };
+        }
+        let last = parts.pop().unwrap_or_default();
         for part in parts {
             let next = at.entry(part).or_insert_with(|| Value::Table(Table::new()));
             at = match next {
@@ -181,15 +189,9 @@ impl Layers {
         // An element of an array has the origin of the array.
         let key = key.split('[').next().unwrap_or_default();
         // Among the keys of a table, the one that was set last is the likeliest to be at fault.
-        let strength = |origin: &Origin| match origin {
-            Origin::Default => 0,
-            Origin::File(..) => 1,
-            Origin::Environment(_) => 2,
-            Origin::Flag(_) => 3,
-        };
         let below = format!("{key}.");
         let set = self.origins.iter().filter(|(known, _)| *known == key || known.starts_with(&below));
-        if let Some((_, origin)) = set.max_by_key(|(known, origin)| (strength(origin), *known == key)) {
+        if let Some((_, origin)) = set.max_by_key(|(known, origin)| (origin.precedence(), *known == key)) {
             return origin.clone();
         }
         let mut at = key;
@@ -233,12 +235,12 @@ impl Layers {
 
     /// Returns the error for a key that nothing reads, with the known key that is most similar.
     pub(crate) fn unknown(&self, prefix: &str, key: &str, known: &Table) -> ConfigError {
-        let alike = |candidate: &String| strsim::jaro_winkler(candidate, key);
         let candidates = flatten(known).into_iter().map(|(key, _)| key).chain(known.keys().cloned());
         let suggestion = candidates
-            .filter(|candidate| alike(candidate) > 0.8)
-            .max_by(|a, b| alike(a).total_cmp(&alike(b)))
-            .map(|candidate| join(prefix, &candidate));
+            .map(|candidate| (strsim::jaro_winkler(&candidate, key), candidate))
+            .filter(|(similarity, _)| *similarity > 0.8)
+            .max_by(|(a, _), (b, _)| a.total_cmp(b))
+            .map(|(_, candidate)| join(prefix, &candidate));
         let key = join(prefix, key);
         ConfigError::Unknown { origin: self.nearest_origin(&key), key, suggestion }
     }
@@ -274,6 +276,11 @@ fn parse(text: &str) -> Value {
         Ok(mut table) if table.len() == 1 => table.remove("value").unwrap_or_else(|| Value::String(text.to_owned())),
         _ => Value::String(text.to_owned()),
     }
+}
+
+fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+    let (line, column) = place(text, error.span().map_or(0, |span| span.start));
+    ConfigError::Syntax { path: path.to_owned(), line, column, problem: error.message().to_owned() }
 }
 
 /// Returns the line and the column of a byte, both from 1.

@@ -14,31 +14,45 @@ pub(crate) enum Seed {
     Service(Service),
 }
 
+/// The reasons why a text is not a valid seed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ParseSeedError {
+    #[error("expected a host and a port, such as `node-1.example:7002` or `[fd00::1]:7002`")]
+    Host,
+    #[error(
+        "expected a Service, its namespace and a port, such as `kubernetes://shop-nodes.shop:7002`, or \
+         `kubernetes://shop-nodes:cluster` for a port's name and the pod's own namespace"
+    )]
+    Service,
+    #[error(
+        "this program is built without a client of Kubernetes: build it with the feature `kubernetes` of `outpost-rs`, or \
+         write the DNS name of a headless Service, such as `shop-nodes.shop.svc:7002`"
+    )]
+    NoKubernetesClient,
+}
+
 impl Seed {
     /// Parses a seed.
-    ///
-    /// # Errors
-    /// The expected form, in words.
-    pub(crate) fn parse(seed: &str) -> Result<Self, &'static str> {
-        const EXPECTED: &str = "expected a host and a port, such as `node-1.example:7002` or `[fd00::1]:7002`";
-        const WITHOUT_CLIENT: &str = "this program is built without a client of Kubernetes: build it with the feature \
-                                      `kubernetes` of `outpost-rs`, or write the DNS name of a headless Service, such as \
-                                      `shop-nodes.shop.svc:7002`";
+    pub(crate) fn parse(seed: &str) -> Result<Self, ParseSeedError> {
         if let Some(service) = seed.strip_prefix("kubernetes://") {
             if !cfg!(feature = "kubernetes-client") {
-                return Err(WITHOUT_CLIENT);
+                return Err(ParseSeedError::NoKubernetesClient);
             }
             return Service::parse(service).map(Seed::Service);
         }
-        let host_and_port = || Ok(Seed::Host(seed.to_owned()));
         if seed.parse::<SocketAddr>().is_ok_and(|address| address.port() != 0) {
-            return host_and_port();
+            return Ok(Seed::Host(seed.to_owned()));
         }
-        let (host, port) = seed.rsplit_once(':').ok_or(EXPECTED)?;
-        let letters = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
-        let good = !host.is_empty() && host.bytes().all(letters) && port.parse::<u16>().is_ok_and(|port| port != 0);
+        let (host, port) = seed.rsplit_once(':').ok_or(ParseSeedError::Host)?;
+        let is_name =
+            !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_'));
+        let good = is_name && port.parse::<u16>().is_ok_and(|port| port != 0);
         // Neither `fd00::1`, which lacks brackets, nor `1.2.3.4:0` is a name with a port.
-        if good && host.parse::<IpAddr>().is_err() { host_and_port() } else { Err(EXPECTED) }
+        if good && host.parse::<IpAddr>().is_err() {
+            Ok(Seed::Host(seed.to_owned()))
+        } else {
+            Err(ParseSeedError::Host)
+        }
     }
 }
 
@@ -60,20 +74,18 @@ pub(crate) enum Port {
 
 impl Service {
     /// Parses the text after `kubernetes://`.
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        const EXPECTED: &str = "expected a Service, its namespace and a port, such as `kubernetes://shop-nodes.shop:7002`, \
-                                or `kubernetes://shop-nodes:cluster` for a port's name and the pod's own namespace";
-        let (service, port) = text.split_once(':').ok_or(EXPECTED)?;
+    pub(crate) fn parse(text: &str) -> Result<Self, ParseSeedError> {
+        let (service, port) = text.split_once(':').ok_or(ParseSeedError::Service)?;
         let (name, namespace) = service.split_once('.').map_or((service, None), |(name, rest)| (name, Some(rest)));
         let port = match port.parse() {
-            Ok(0) => return Err(EXPECTED),
+            Ok(0) => return Err(ParseSeedError::Service),
             Ok(number) => Port::Number(number),
             // The name of a port has a letter. A number that is too large has none.
             Err(_) if is_label(port) && port.bytes().any(|b| b.is_ascii_lowercase()) => Port::Name(port.to_owned()),
-            Err(_) => return Err(EXPECTED),
+            Err(_) => return Err(ParseSeedError::Service),
         };
         if !is_label(name) || !namespace.is_none_or(is_label) {
-            return Err(EXPECTED);
+            return Err(ParseSeedError::Service);
         }
         Ok(Self { name: name.to_owned(), namespace: namespace.map(str::to_owned), port })
     }
@@ -81,8 +93,10 @@ impl Service {
 
 /// Whether the text is a DNS label by the rules of Kubernetes.
 fn is_label(text: &str) -> bool {
-    let good = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    (1..=63).contains(&text.len()) && text.bytes().all(good) && !text.starts_with('-') && !text.ends_with('-')
+    (1..=63).contains(&text.len())
+        && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && !text.starts_with('-')
+        && !text.ends_with('-')
 }
 
 impl fmt::Display for Service {
@@ -124,7 +138,7 @@ mod tests {
         if cfg!(feature = "kubernetes-client") {
             assert!(seed.is_ok());
         } else {
-            assert!(seed.is_err_and(|error| error.contains("feature `kubernetes`")));
+            assert!(seed.is_err_and(|error| error.to_string().contains("feature `kubernetes`")));
         }
     }
 

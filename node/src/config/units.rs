@@ -113,6 +113,10 @@ impl Listen {
     pub(crate) const fn address(self) -> SocketAddr {
         self.0
     }
+
+    pub(crate) fn is_loopback(self) -> bool {
+        self.0.ip().is_loopback()
+    }
 }
 
 impl fmt::Display for Listen {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use outpost_placement::State;
-use outpost_proto::id::{NodeId, RaftId};
+use outpost_proto::id::NodeId;
 use tokio::sync::watch;
 
 use super::log::{Log, leadership::Leadership};
@@ -20,8 +20,7 @@ pub(crate) struct Departure {
 
 /// Returns whether a node can vote, or will soon. A node gets modules while gossip still says that it joins.
 fn may_inherit(member: &Member) -> bool {
-    let stays = !member.ends && matches!(member.lifecycle, Lifecycle::Joining | Lifecycle::Ready);
-    member.alive && member.persistent && stays
+    member.persistent && member.is_available()
 }
 
 fn may_vote(member: &Member) -> bool {
@@ -40,23 +39,27 @@ impl Departure {
         self.heirs.extend(others.map(|(node, _)| node.clone()));
     }
 
+    /// Returns whether a node is an heir that is not stopping too.
+    fn stays(&self, node: &NodeId, state: &State, members: &Members) -> bool {
+        // Two voters that stop together may not have heard of each other by gossip. The log orders their leaves.
+        self.heirs.contains(node)
+            && state.incarnation(node).is_some()
+            && members.get(node).is_some_and(|member| !member.ends)
+    }
+
     /// Returns whether a node that stays would lose its majority or its leader if this node ended now.
     fn is_needed(&self, state: &State, members: &Members, leadership: &Leadership) -> bool {
-        // Two voters that stop together may not have heard of each other by gossip. The log orders their leaves.
-        let stays = |node: &&NodeId| {
-            self.heirs.contains(*node)
-                && state.incarnation(node).is_some()
-                && members.get(*node).is_some_and(|member| !member.ends)
-        };
-        if !self.heirs.iter().any(|heir| stays(&heir)) {
+        if !self.heirs.iter().any(|heir| self.stays(heir, state, members)) {
             return false;
         }
         let voters = &leadership.voters;
-        // A node whose disk was wiped has its old name, but not the vote of its old id.
-        let remains = |(raft_id, node): &(&RaftId, &NodeId)| {
-            stays(node) && may_vote(&members[*node]) && members[*node].raft_id == **raft_id
-        };
-        let remaining = voters.iter().filter(remains).count();
+        let mut remaining = 0;
+        for (raft_id, node) in voters {
+            // A node whose disk was wiped has its old name, but not the vote of its old id.
+            if self.stays(node, state, members) && may_vote(&members[node]) && members[node].raft_id == *raft_id {
+                remaining += 1;
+            }
+        }
         let votes = voters.values().any(|voter| *voter == self.me);
         let leads = leadership.leader.as_ref().is_some_and(|(_, leader)| *leader == self.me);
         leadership.is_in_change || (votes && (leads || remaining <= voters.len() / 2))

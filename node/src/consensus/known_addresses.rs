@@ -69,9 +69,13 @@ fn addresses(me: &NodeId, known: &Addresses, state: &State, members: &Members) -
     if state.nodes.is_empty() {
         return known.clone();
     }
-    let others = state.nodes.keys().filter(|node| *node != me);
-    let address = |node: &NodeId| members.get(node).map(|member| member.address).or_else(|| known.get(node).copied());
-    others.filter_map(|node| Some((node.clone(), address(node)?))).collect()
+    let mut addresses = Addresses::new();
+    for node in state.nodes.keys().filter(|node| *node != me) {
+        if let Some(address) = members.get(node).map(|member| &member.address).or(known.get(node)) {
+            addresses.insert(node.clone(), *address);
+        }
+    }
+    addresses
 }
 
 #[cfg(test)]

@@ -158,17 +158,9 @@ impl Leader {
         moves.steer(&mut changes, &mut facts, Instant::now());
         changes.retain(|planned| {
             // A host that stops has no time to lose.
-            let stops = |host: &NodeId| {
-                members.get(host).is_some_and(|member| member.lifecycle != Lifecycle::Ready)
-                    && state.nodes.get(host).is_some_and(|node| !node.draining)
-            };
-            let leaves = || {
-                state
-                    .assignments
-                    .get(&planned.module)
-                    .is_some_and(|assignment| assignment.hosts().into_iter().any(stops))
-            };
-            let pauses = target(planned).is_some() && moves.pauses(&planned.module, Instant::now()) && !leaves();
+            let pauses = target(planned).is_some()
+                && moves.pauses(&planned.module, Instant::now())
+                && !has_stopping_host(state, members, &planned.module);
             !(late.contains_key(&planned.module) || pauses)
         });
         if changes.is_empty() && late.is_empty() {
@@ -206,7 +198,7 @@ impl Leader {
             by_silent.entry(silent(state, members, &command)).or_default().push(command);
         }
         let others = Command::batched(by_silent.remove(&BTreeSet::new()).unwrap_or_default());
-        // Another leader makes its own plan.
+        // Another leader makes its own plan. The iterator is lazy, so this is checked before each proposal.
         let others = others.into_iter().take_while(|_| self.log.leadership().borrow().is_me);
         stream::iter(others).map(|command| self.propose_one(command, None)).buffer_unordered(IN_FLIGHT).count().await;
         let mut take_overs = Vec::new();
@@ -221,8 +213,9 @@ impl Leader {
         let mut held: BTreeMap<Incarnation, u64> = BTreeMap::new();
         for node in all {
             // A node that can't be held was heard of again.
-            let term = self.log.leases().hold(Instant::now(), &node);
-            held.extend(term.map(|term| (node, term)));
+            if let Some(term) = self.log.leases().hold(Instant::now(), &node) {
+                held.insert(node, term);
+            }
         }
         commands.retain(|(_, silent)| silent.iter().all(|node| held.contains_key(node)));
         if !commands.is_empty() {
@@ -312,6 +305,15 @@ fn target(planned: &scheduler::PlanStep) -> Option<&NodeId> {
     }
 }
 
+/// Returns whether a host of a module is not ready, for another reason than an operator's drain.
+fn has_stopping_host(state: &State, members: &Members, module: &ModuleName) -> bool {
+    let Some(assignment) = state.assignments.get(module) else { return false };
+    assignment.hosts().into_iter().any(|host| {
+        members.get(host).is_some_and(|member| member.lifecycle != Lifecycle::Ready)
+            && state.nodes.get(host).is_some_and(|node| !node.draining)
+    })
+}
+
 /// The backoff after a move was aborted.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The backoff after a move for which callers waited in vain. If a state takes longer than callers may wait, for
@@ -397,11 +399,8 @@ fn silent(state: &State, members: &Members, command: &Command) -> BTreeSet<Incar
     let Command::Assignment { module, change: AssignmentChange::Assign(to), .. } = command else {
         return BTreeSet::new();
     };
-    let Some((assignment, Hosting::Exclusive { owner, from, .. })) =
-        state.assignments.get(module).map(|assignment| (assignment, &assignment.hosting))
-    else {
-        return BTreeSet::new();
-    };
+    let Some(assignment) = state.assignments.get(module) else { return BTreeSet::new() };
+    let Hosting::Exclusive { owner, from, .. } = &assignment.hosting else { return BTreeSet::new() };
     // An owner that failed to start serves only after the log has confirmed that, and then the assignment has another
     // version.
     let failed = members.get(&owner.node).is_some_and(|member| {
@@ -409,9 +408,14 @@ fn silent(state: &State, members: &Members, command: &Command) -> BTreeSet<Incar
         member.generation == owner.generation
             && hosted.is_some_and(|hosted| hosted.state == Stage::Failed && hosted.epoch == assignment.epoch)
     });
-    let owner = Some(owner).filter(|_| assignment.is_settled() || from.is_some() || !failed);
-    let servers = owner.into_iter().chain(from.as_ref().map(|from| &from.who));
-    servers.filter(|who| *who != to && !view::has_gone(state, who)).cloned().collect()
+    let mut servers = Vec::new();
+    if assignment.is_settled() || from.is_some() || !failed {
+        servers.push(owner);
+    }
+    if let Some(from) = from {
+        servers.push(&from.who);
+    }
+    servers.into_iter().filter(|who| *who != to && !view::has_gone(state, who)).cloned().collect()
 }
 
 /// Returns what the leases say. Only the leader knows leases; elsewhere the view has none.

@@ -331,8 +331,10 @@ impl Log {
     }
 
     fn count(&self, kinds: &[usize], proposed: &Result<Outcome, ProposeError>) {
-        for kind in kinds.iter().filter(|_| matches!(proposed, Ok(Ok(_)))) {
-            self.inner.changed[*kind].fetch_add(1, Ordering::Relaxed);
+        if let Ok(Ok(_)) = proposed {
+            for kind in kinds {
+                self.inner.changed[*kind].fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 
@@ -411,11 +413,13 @@ impl Log {
 
 /// Returns the kind of each change of an assignment that a proposal has.
 fn kinds(proposal: &Proposal) -> Vec<usize> {
-    let kind = |command: &Command| match command {
-        Command::Assignment { change, .. } => Some(change.kind()),
-        _ => None,
-    };
-    proposal.command.members().iter().filter_map(kind).collect()
+    let mut kinds = Vec::new();
+    for command in proposal.command.members() {
+        if let Command::Assignment { change, .. } = command {
+            kinds.push(change.kind());
+        }
+    }
+    kinds
 }
 
 /// Runs a task for as long as the log does.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_placement::{
-    AssignmentChange, Command, Facts, Hosting, Kind, Limits, NodeReport, Proposal, ShardLoad, Spec, Standing, State,
-    Versions,
+    Assignment, AssignmentChange, Command, Facts, Hosting, Kind, Limits, Node as Record, NodeReport, Proposal,
+    ShardLoad, Spec, Standing, State, Versions,
     scheduler::{self, Reports},
 };
 use outpost_proto::id::{Incarnation, ModuleName, NodeId, Timestamp};
@@ -84,45 +84,13 @@ pub(crate) fn facts<'a>(
     for (node, record) in &*state.nodes {
         let incarnation = Incarnation { node: node.clone(), generation: record.generation };
         let member = members.get(node).map(AsRef::as_ref).filter(|it: &&Member| it.generation == record.generation);
-        let standing = standing(&incarnation, member, heard);
-        let ends = member.is_some_and(|member| member.ends);
-        let hosts = |stage: Stage| {
-            let hosting = member.into_iter().flat_map(|member| &member.hosting);
-            hosting.filter(move |(_, hosted)| hosted.state == stage)
-        };
-        let serves = hosts(Stage::Serving).map(|(module, _)| module.clone()).collect();
-        let failed = hosts(Stage::Failed);
-        let failed =
-            failed.map(|(module, hosted)| (module.clone(), hosted.error.clone().unwrap_or_default())).collect();
-        let troubles = member.into_iter().flat_map(|member| &member.troubles);
-        let cannot_start = troubles.clone().filter(|(_, trouble)| trouble.cannot_start);
-        let cannot_start = cannot_start.map(|(module, _)| module.clone()).collect();
-        let mut avoids: BTreeMap<ModuleName, String> =
-            troubles.filter_map(|(module, trouble)| Some((module.clone(), trouble.avoid.clone()?))).collect();
-        // Only the owner of a module acts on its times, so the owner needs the right clock.
-        if member.is_some_and(|member| !member.clock_problem.is_empty()) {
-            let exclusive = record.modules.iter().filter(|(_, declared)| declared.kind == Kind::Exclusive);
-            avoids.extend(exclusive.map(|(module, _)| (module.clone(), "the clock is wrong there".to_owned())));
-        }
-        observed.insert(
-            node.clone(),
-            NodeReport {
-                standing,
-                ends,
-                is_known: member.is_some(),
-                serves,
-                failed,
-                cannot_start,
-                avoids,
-                unfit: BTreeMap::new(),
-            },
-        );
+        observed.insert(node.clone(), node_report(record, member, standing(&incarnation, member, heard)));
     }
     // A node that is leaving or silent will hardly call the modules that move now, and its own modules need a place.
-    let calls = |node: &NodeId| {
+    let unfit = versions.unfit(state, |node| {
         observed.get(node).is_some_and(|seen| seen.standing == Standing::Ready) && !state.nodes[node].draining
-    };
-    for (node, unfit) in versions.unfit(state, calls) {
+    });
+    for (node, unfit) in unfit {
         if let Some(observed) = observed.get_mut(&node) {
             observed.unfit = unfit;
         }
@@ -139,6 +107,43 @@ pub(crate) fn facts<'a>(
     }
     let reports = Reports { applied_by_leased: heard.applied_by_leased, ..reports(state, spec, members, &observed) };
     Facts { loads, reports, ..Facts::new(state, spec, now, &observed, ended, heard.applied_by_all, limits) }
+}
+
+/// Returns what the scheduler knows of a node. `member` is its gossip, if that has arrived.
+fn node_report(record: &Record, member: Option<&Member>, standing: Standing) -> NodeReport {
+    let mut report = NodeReport {
+        standing,
+        ends: member.is_some_and(|member| member.ends),
+        is_known: member.is_some(),
+        serves: BTreeSet::new(),
+        failed: BTreeMap::new(),
+        cannot_start: BTreeSet::new(),
+        avoids: BTreeMap::new(),
+        unfit: BTreeMap::new(),
+    };
+    let Some(member) = member else { return report };
+    for (module, hosted) in &member.hosting {
+        if hosted.state == Stage::Serving {
+            report.serves.insert(module.clone());
+        } else if hosted.state == Stage::Failed {
+            report.failed.insert(module.clone(), hosted.error.clone().unwrap_or_default());
+        }
+    }
+    for (module, trouble) in &member.troubles {
+        if trouble.cannot_start {
+            report.cannot_start.insert(module.clone());
+        }
+        if let Some(reason) = &trouble.avoid {
+            report.avoids.insert(module.clone(), reason.clone());
+        }
+    }
+    // Only the owner of a module acts on its times, so the owner needs the right clock.
+    if !member.clock_problem.is_empty() {
+        for (module, _) in record.modules.iter().filter(|(_, declared)| declared.kind == Kind::Exclusive) {
+            report.avoids.insert(module.clone(), "the clock is wrong there".to_owned());
+        }
+    }
+    report
 }
 
 /// Returns the number of hosts that a pool wants: the most that any node has seen it need.
@@ -159,8 +164,10 @@ fn reports(state: &State, spec: &Spec, members: &Members, observed: &BTreeMap<No
         reports.busy.insert(module.clone(), busy.map(|(node, _)| node.clone()).collect());
         reports.wanted.insert(module.clone(), hosts_wanted(members, module));
     }
-    let current = |module| state.assignments.get(module)?.address();
-    for (module, address) in spec.externals().filter(|(module, address)| current(*module) != Some(*address)) {
+    for (module, address) in spec.externals() {
+        if state.assignments.get(module).and_then(Assignment::address) == Some(address) {
+            continue;
+        }
         let callers = state.nodes.iter().filter(|(node, record)| {
             !record.left && observed[*node].standing != Standing::Silent && record.modules.contains_key(module)
         });
@@ -220,39 +227,42 @@ pub(crate) fn foresee(
     let command = Command::SetSpec { expect: state.spec().0, spec: spec.clone(), why: String::new() };
     // The state refuses only a spec of another version.
     let _ = future.apply(state.index + 1, &Proposal::new(Timestamp(0), String::new(), command));
-    let plan_for = |future: &State| {
+    let mut reasons: BTreeMap<ModuleName, String> = BTreeMap::new();
+    let mut rounds = 0;
+    let rest = loop {
         let heard = LeaseView { applied_by_all: future.index, ..LeaseView::default() };
-        let mut facts = facts(future, spec, members, &heard, versions, now, limits);
+        let mut facts = facts(&future, spec, members, &heard, versions, now, limits);
         // Nodes connect only to the addresses in force. A new address is taken to work.
         facts.reports.unreached.retain(|module, _| state.spec().1.external(module) == spec.external(module));
-        scheduler::plan(&facts)
-    };
-    let mut reasons: BTreeMap<ModuleName, String> = BTreeMap::new();
-    for _ in 0..MAX_ROUNDS {
-        let plan = plan_for(&future);
-        if plan.changes.is_empty() {
-            break;
+        let plan = scheduler::plan(&facts);
+        if plan.changes.is_empty() || rounds == MAX_ROUNDS {
+            break plan;
         }
+        rounds += 1;
         for planned in plan.changes {
             reasons.entry(planned.module.clone()).or_insert(planned.reason);
             play(&mut future, planned.module, planned.change);
         }
-    }
-    let rest = plan_for(&future);
+    };
     let mut foreseen = Vec::new();
     for module in state.assignments.keys().chain(future.assignments.keys()).collect::<BTreeSet<_>>() {
-        let places = |state: &State| match state.assignments.get(module) {
-            Some(assignment) if let Some(address) = assignment.address() => vec![address.clone()],
-            other => other.iter().flat_map(|assignment| assignment.hosts()).map(ToString::to_string).collect(),
-        };
-        let from = places(state);
-        let to = places(&future);
+        let from = places(state, module);
+        let to = places(&future, module);
         if from != to {
             let reason = reasons.remove(module).unwrap_or_default();
             foreseen.push(Forecast { module: module.clone(), from, to, reason });
         }
     }
     (foreseen, rest)
+}
+
+/// Returns the address of an external module, or the hosts of any other.
+fn places(state: &State, module: &ModuleName) -> Vec<String> {
+    let Some(assignment) = state.assignments.get(module) else { return Vec::new() };
+    match assignment.address() {
+        Some(address) => vec![address.clone()],
+        None => assignment.hosts().into_iter().map(ToString::to_string).collect(),
+    }
 }
 
 /// Makes a change, and the changes that follow from it.

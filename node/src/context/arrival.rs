@@ -56,12 +56,11 @@ impl Arrival {
     /// Removes what another node wrote into a request, and returns it. The client has to be held for as long as the call
     /// lasts.
     pub(crate) fn take(headers: &mut HeaderMap) -> (Self, Option<BaggageGuard>) {
-        let number = |name| headers.get(name).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
         let held = BaggageGuard::decode(&binary(headers, &CLIENT), &binary(headers, &ENTITIES));
         let arrival = Self {
-            hops: number(HOPS).unwrap_or(1).clamp(1, u64::from(u8::MAX)) as u8,
-            epoch: Epoch(number(EPOCH).unwrap_or_default()),
-            depth: number(DEPTH).unwrap_or_default().min(u64::from(u8::MAX)) as u8,
+            hops: number(headers, HOPS).unwrap_or(1).clamp(1, u64::from(u8::MAX)) as u8,
+            epoch: Epoch(number(headers, EPOCH).unwrap_or_default()),
+            depth: number(headers, DEPTH).unwrap_or_default().min(u64::from(u8::MAX)) as u8,
             call_path: headers
                 .get(CHAIN)
                 .and_then(|call_path| call_path.to_str().ok())
@@ -69,7 +68,7 @@ impl Arrival {
                 .unwrap_or_default(),
             baggage: held.as_ref().map(BaggageGuard::id),
             range: headers.get(RANGE).and_then(|range| range.to_str().ok()?.parse().ok()),
-            requester: Requester(number(REQUESTER).unwrap_or_default()),
+            requester: Requester(number(headers, REQUESTER).unwrap_or_default()),
         };
         strip_request(headers);
         (arrival, held)
@@ -109,6 +108,11 @@ pub(crate) fn write_baggage(headers: &mut HeaderMap, client: &[u8], entities: &[
             headers.insert(name, value);
         }
     }
+}
+
+/// Reads a number that another node wrote.
+fn number(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
 /// Reads a binary value that another node wrote. A missing or malformed value is empty.

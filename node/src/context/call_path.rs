@@ -14,8 +14,10 @@ impl CallPath {
     /// Returns the set of one module. All nodes compute the same set, whatever their versions.
     pub(crate) fn of(module: &str) -> Self {
         // FNV-1a (Fowler, Noll and Vo).
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let hash = module.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+        for byte in module.bytes() {
+            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        }
         Self(1 << ((hash ^ (hash >> 32)) % u64::from(u128::BITS)))
     }
 

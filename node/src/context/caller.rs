@@ -143,10 +143,11 @@ impl BaggageGuard {
     /// Holds what another node has sent: the inverse of [`BaggageId::encode`].
     #[inline]
     pub(crate) fn decode(client: &Bytes, entities: &Bytes) -> Option<Self> {
-        (!client.is_empty() || !entities.is_empty()).then(|| {
-            let EntityChain { entities } = EntityChain::decode(&**entities).unwrap_or_default();
-            Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities, trace: None })
-        })
+        if client.is_empty() && entities.is_empty() {
+            return None;
+        }
+        let EntityChain { entities } = EntityChain::decode(&**entities).unwrap_or_default();
+        Some(Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities, trace: None }))
     }
 
     /// Holds baggage for longer than the call that it came with.

@@ -63,7 +63,11 @@ pub(crate) fn is_in_entity() -> bool {
 
 /// Leaves work for the commit of the current entity's change.
 pub(crate) fn after_commit(work: AfterCommit) {
-    FRAME.with_borrow_mut(|frame| frame.as_mut().map(|frame| frame.after_commit.push(work)));
+    FRAME.with_borrow_mut(|frame| {
+        if let Some(frame) = frame {
+            frame.after_commit.push(work);
+        }
+    });
 }
 
 /// Swaps the thread's frame, and the context's mark that there is one.
@@ -79,8 +83,11 @@ impl CallContext {
     pub(super) fn with_frame(self) -> Self {
         let baggage = FRAME.with_borrow_mut(|frame| {
             let Frame { service, key, held, .. } = frame.as_mut()?;
-            let entity = || Entity { service: (*service).to_owned(), key: key.as_bytes().to_vec() };
-            Some(held.get_or_insert_with(|| BaggageGuard::inside(self.baggage, entity())).id())
+            let held = held.get_or_insert_with(|| {
+                let entity = Entity { service: (*service).to_owned(), key: key.as_bytes().to_vec() };
+                BaggageGuard::inside(self.baggage, entity)
+            });
+            Some(held.id())
         });
         Self { baggage: baggage.or(self.baggage), in_entity: false, ..self }
     }

@@ -37,7 +37,6 @@ impl Encoding {
         if message.is_empty() {
             return Ok(plain);
         }
-        let damaged = |error: std::io::Error| CallError::BadCompression(error.to_string());
         let decoder: Box<dyn Read> = match self {
             Self::Gzip => Box::new(MultiGzDecoder::new(&mut message)),
             Self::Deflate => Box::new(ZlibDecoder::new(&mut message)),
@@ -52,4 +51,8 @@ impl Encoding {
         }
         Ok(plain)
     }
+}
+
+fn damaged(error: std::io::Error) -> CallError {
+    CallError::BadCompression(error.to_string())
 }

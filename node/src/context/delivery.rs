@@ -30,8 +30,10 @@ impl Deliveries {
     pub(crate) fn known(service: &str) -> Self {
         let deliveries = Self::default();
         if web::is_service(service) {
-            let method = |it| MethodDelivery { single_request: it == Exchange::Request, ..MethodDelivery::default() };
-            let methods = Exchange::ALL.map(|exchange| (exchange.path(service), method(exchange)));
+            let methods = Exchange::ALL.map(|exchange| {
+                let single_request = exchange == Exchange::Request;
+                (exchange.path(service), MethodDelivery { single_request, ..MethodDelivery::default() })
+            });
             deliveries.0.store(Some(std::sync::Arc::new(methods.into_iter().collect())));
         } else if let Some(descriptors) = descriptors::of(service) {
             deliveries.learn(service, descriptors);

@@ -83,13 +83,13 @@ thread_local! {
 /// Replaces this thread's mark. A stamp between the load and the store is lost, and the next sample writes another.
 #[inline]
 fn replace(mark: u64) -> u64 {
-    let replace = |own: &Arc<Mark>| {
+    let outer = MARK.try_with(|own| {
         let outer = own.0.load(Ordering::Relaxed);
         own.0.store(mark, Ordering::Relaxed);
         outer
-    };
+    });
     // A thread that is ending has no mark.
-    MARK.try_with(replace).unwrap_or_default()
+    outer.unwrap_or_default()
 }
 
 /// A poll that has held its thread since an earlier sample.
@@ -105,22 +105,23 @@ pub(crate) struct Hold {
 /// Takes the sample with this number, of the modules for which `ours` holds. Only one sampler may look at a module.
 pub(crate) fn sample(number: u64, ours: impl Fn(Site) -> bool) -> Vec<Hold> {
     let now = number % STAMP + 1;
-    let look = |mark: Arc<Mark>| {
+    let mut holds = Vec::new();
+    for mark in MARKS.lock().iter().filter_map(Weak::upgrade) {
         let seen = mark.0.load(Ordering::Relaxed);
         let site = Site(seen & !STAMP);
         let stamp = seen & STAMP;
         if !ours(site.module()) {
-            return None;
+            continue;
         }
         if stamp == 0 {
             // This fails if the poll has returned meanwhile.
             let _ = mark.0.compare_exchange(seen, seen | now, Ordering::Relaxed, Ordering::Relaxed);
-            return None;
+            continue;
         }
         let since = number.saturating_sub((now + STAMP - stamp) % STAMP);
-        Some(Hold { site, thread: Arc::as_ptr(&mark).addr(), since })
-    };
-    MARKS.lock().iter().filter_map(Weak::upgrade).filter_map(look).collect()
+        holds.push(Hold { site, thread: Arc::as_ptr(&mark).addr(), since });
+    }
+    holds
 }
 
 #[cfg(test)]

@@ -83,7 +83,8 @@ impl Trace {
     /// Writes the trace of a call's baggage into a request that names no trace yet.
     #[inline]
     pub(crate) fn pass_on(baggage: Option<BaggageId>, metadata: &mut MetadataMap) {
-        if let Some(trace) = baggage.and_then(BaggageId::trace).filter(|_| !metadata.as_ref().contains_key(TRACEPARENT))
+        if let Some(trace) = baggage.and_then(BaggageId::trace)
+            && !metadata.as_ref().contains_key(TRACEPARENT)
         {
             trace.inject(metadata);
         }
@@ -98,17 +99,17 @@ impl Trace {
         headers: &HeaderMap,
     ) -> Option<Self> {
         let named = Parent::read(headers);
-        let edge = tracer.filter(|_| origin == Origin::Client);
+        let edge = if origin == Origin::Client { tracer } else { None };
         let parent = match (named, &outer) {
             // A module may hand on its own request, with the header that this node has written.
             (_, Some(outer)) if named.is_none_or(|named| named == outer.parent) => return Some(outer.clone()),
             (Some(named), _) => edge.map_or(named, |edge| named.sampled(edge.samples(Some(named)))),
             (None, _) => edge?.samples(None).then_some(Parent::ROOT)?,
         };
-        let names = named.map(|_| TRACESTATE).into_iter().chain([BAGGAGE]);
+        let names = named.is_some().then_some(TRACESTATE).into_iter().chain([BAGGAGE]);
         let fields =
             names.flat_map(|name| headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone())));
-        let tracer = tracer.cloned().or_else(|| outer?.tracer).filter(|_| parent.is_sampled());
+        let tracer = if parent.is_sampled() { tracer.cloned().or_else(|| outer?.tracer) } else { None };
         Some(Self { parent, fields: fields.collect(), tracer, outside: SpanId::INVALID })
     }
 
@@ -125,7 +126,7 @@ impl Trace {
 
     /// Returns the id of the trace, if this node records the trace.
     pub(crate) fn recorded(&self) -> Option<TraceId> {
-        self.tracer.as_ref().map(|_| self.parent.trace)
+        self.tracer.is_some().then_some(self.parent.trace)
     }
 
     /// Writes the trace into a request. A request keeps its own `baggage`.

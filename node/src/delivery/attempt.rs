@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use outpost_proto::{
     delivery::{Attempts, DeliveryKind},
+    id::Timestamp,
     shard::Key,
 };
 use tokio::{
@@ -73,8 +74,8 @@ pub(super) enum Failure {
 pub(super) trait Delivery: Send {
     fn details(&self) -> Details;
 
-    /// Returns the first period after `now_ms`, if the delivery is periodic.
-    fn next_period_ms(&self, _now_ms: u64) -> Option<u64> {
+    /// Returns the first period after `now`, if the delivery is periodic.
+    fn next_period(&self, _now: Timestamp) -> Option<Timestamp> {
         None
     }
 
@@ -99,8 +100,8 @@ impl Engine {
         Self { context: context.clone(), policy }
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
-        self.context.clock.now().0
+    pub(super) fn now(&self) -> Timestamp {
+        self.context.clock.now()
     }
 
     /// Makes one attempt. `earlier` are the attempts that the source has stored. The caller must be inside the gate.
@@ -116,8 +117,8 @@ impl Engine {
             Err(Failure::Postponed(reason)) => return Outcome::Postponed(earlier, reason),
             Err(Failure::Failed(error)) => error,
         };
-        let now_ms = self.now_ms();
-        let outcome = attempts::failed(&earlier, &error, self.policy.attempts, now_ms, delivery.next_period_ms(now_ms));
+        let now = self.now();
+        let outcome = attempts::failed(&earlier, &error, self.policy.attempts, now, delivery.next_period(now));
         // A receiver that is down for an hour must not flood the log.
         match &outcome {
             Outcome::Failed(all) if all.is_dead_letter => self.log(&details, all, "a delivery is now a dead letter"),

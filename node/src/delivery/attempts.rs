@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_proto::delivery::Attempts;
+use outpost_proto::{delivery::Attempts, id::Timestamp};
 
 use crate::util::Backoff;
 
@@ -39,23 +39,27 @@ pub(super) fn running(attempts: &Attempts) -> Attempts {
     Attempts { count: attempts.count + 1, is_running: true, ..attempts.clone() }
 }
 
-/// Returns the outcome of one more attempt that has failed. `next_period_ms` is `None` unless the delivery is periodic.
-pub(super) fn failed(earlier: &Attempts, error: &str, limit: u32, now_ms: u64, next_period_ms: Option<u64>) -> Outcome {
+/// Returns the outcome of one more attempt that has failed. `next_period` is `None` unless the delivery is periodic.
+pub(super) fn failed(
+    earlier: &Attempts,
+    error: &str,
+    limit: u32,
+    now: Timestamp,
+    next_period: Option<Timestamp>,
+) -> Outcome {
     let count = earlier.count + 1;
     let error = error[..error.floor_char_boundary(MAX_ERROR)].to_owned();
-    let failing =
-        Attempts { error, failing_since_ms: earlier.failing_since_ms.or(Some(now_ms)), ..Attempts::default() };
-    if count >= limit && next_period_ms.is_some() {
+    let failing = Attempts { error, failing_since_ms: earlier.failing_since_ms.or(Some(now.0)), ..Attempts::default() };
+    if count >= limit && next_period.is_some() {
         return Outcome::NextPeriod(failing);
     }
-    let retry_ms = now_ms + BACKOFF.delay(count).as_millis() as u64;
-    let retry_ms = retry_ms.min(next_period_ms.unwrap_or(u64::MAX));
+    let retry_ms = now.saturating_add(BACKOFF.delay(count)).min(next_period.unwrap_or(Timestamp::MAX)).0;
     Outcome::Failed(Attempts { count, crashes: earlier.crashes, is_dead_letter: count >= limit, retry_ms, ..failing })
 }
 
 /// Returns the time until the next attempt may start.
-pub(super) fn time_to_retry(attempts: &Attempts, now_ms: u64) -> Duration {
-    let left = Duration::from_millis(attempts.retry_ms.saturating_sub(now_ms));
+pub(super) fn time_to_retry(attempts: &Attempts, now: Timestamp) -> Duration {
+    let left = Timestamp(attempts.retry_ms).saturating_duration_since(now);
     // Only a wrong clock can have set a later time.
     if left <= BACKOFF.delay(attempts.count) { left } else { Duration::ZERO }
 }
@@ -67,23 +71,25 @@ mod tests {
     #[test]
     fn twenty_attempts_take_about_an_hour_and_end_in_a_dead_letter() {
         let mut attempts = Attempts::default();
-        let mut now_ms = 0;
+        let mut now = Timestamp::MIN;
         while !attempts.is_dead_letter {
-            now_ms += time_to_retry(&attempts, now_ms).as_millis() as u64;
-            let Outcome::Failed(next) = failed(&attempts, "no", 20, now_ms, None) else { panic!("it has no period") };
+            now = now.saturating_add(time_to_retry(&attempts, now));
+            let Outcome::Failed(next) = failed(&attempts, "no", 20, now, None) else { panic!("it has no period") };
             attempts = next;
         }
         assert_eq!(attempts.count, 20);
-        assert_eq!(now_ms / 60_000, 54);
+        assert_eq!(now.0 / 60_000, 54);
     }
 
     #[test]
     fn periodic_delivery_keeps_its_pace_and_is_still_failing_in_its_next_period() {
         let earlier = Attempts { count: 18, failing_since_ms: Some(5), ..Attempts::default() };
-        let Outcome::Failed(retried) = failed(&earlier, "no", 20, 1000, Some(2000)) else { panic!("one is left") };
+        let Outcome::Failed(retried) = failed(&earlier, "no", 20, Timestamp(1000), Some(Timestamp(2000))) else {
+            panic!("one is left")
+        };
         assert_eq!(retried.retry_ms, 2000);
         let fresh = Attempts { error: "no".to_owned(), failing_since_ms: Some(5), ..Attempts::default() };
-        assert_eq!(failed(&retried, "no", 20, 2000, Some(3000)), Outcome::NextPeriod(fresh));
+        assert_eq!(failed(&retried, "no", 20, Timestamp(2000), Some(Timestamp(3000))), Outcome::NextPeriod(fresh));
     }
 
     #[test]

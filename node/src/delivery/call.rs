@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, header::AsHeaderName};
 use http_body_util::Full;
 use outpost_proto::shard::{AsKey, Key};
 use prost::Message;
@@ -77,9 +77,15 @@ fn current_trace() -> String {
     let Some(trace) = Trace::current() else { return String::new() };
     let mut fields = MetadataMap::new();
     trace.inject(&mut fields);
-    let field = |name| fields.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_FIELD);
-    let Some(parent) = field(TRACEPARENT) else { return String::new() };
-    field(TRACESTATE).map_or(parent.to_owned(), |state| format!("{parent} {state}"))
+    let Some(parent) = trace_header(&fields, TRACEPARENT) else { return String::new() };
+    match trace_header(&fields, TRACESTATE) {
+        Some(state) => format!("{parent} {state}"),
+        None => parent.to_owned(),
+    }
+}
+
+fn trace_header(headers: &MetadataMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.as_ref().get(name)?.to_str().ok().filter(|text| text.len() <= MAX_TRACE_FIELD)
 }
 
 /// One attempt of a saved call.

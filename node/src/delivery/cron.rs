@@ -3,7 +3,8 @@
 use std::fmt;
 
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
-use jiff::{Timestamp, tz::TimeZone};
+use jiff::tz::TimeZone;
+use outpost_proto::id::Timestamp;
 
 /// A cron expression in a time zone. [`Context::cron`](crate::Context::cron) and [`Call::cron`](crate::Call::cron) take one.
 ///
@@ -46,6 +47,12 @@ pub enum BadCron {
     Zone(String),
 }
 
+impl BadCron {
+    fn expression(expression: &str, problem: impl fmt::Display) -> Self {
+        Self::Expression { expression: expression.to_owned(), problem: problem.to_string() }
+    }
+}
+
 impl From<BadCron> for tonic::Status {
     fn from(error: BadCron) -> Self {
         Self::invalid_argument(error.to_string())
@@ -58,15 +65,18 @@ impl Cron {
     /// # Errors
     /// The expression or the zone can't be used.
     pub fn new(expression: &str, zone: &str) -> Result<Self, BadCron> {
-        let bad = |problem: String| BadCron::Expression { expression: expression.to_owned(), problem };
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let pattern = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression);
         let cron = Self {
-            pattern: Box::new(pattern.map_err(|error| bad(error.to_string()))?),
+            pattern: Box::new(pattern.map_err(|error| BadCron::expression(expression, error))?),
             zone: TimeZone::get(zone).map_err(|_| BadCron::Zone(zone.to_owned()))?,
             text: format!("{expression} {zone}"),
         };
-        if cron.next_ms(0).is_some() { Ok(cron) } else { Err(bad("it is never due".to_owned())) }
+        if cron.next_after(Timestamp::MIN).is_some() {
+            Ok(cron)
+        } else {
+            Err(BadCron::expression(expression, "it is never due"))
+        }
     }
 
     /// Undoes `to_string`.
@@ -75,11 +85,12 @@ impl Cron {
         Self::new(expression, zone)
     }
 
-    /// Returns the first time after `after_ms`. Both are milliseconds since 1970.
-    pub(crate) fn next_ms(&self, after_ms: u64) -> Option<u64> {
-        let after = Timestamp::from_second((after_ms / 1000).cast_signed()).ok()?.to_zoned_datetime(self.zone.clone());
+    /// Returns the first time after `after`.
+    pub(crate) fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
+        let after =
+            jiff::Timestamp::from_second((after.0 / 1000).cast_signed()).ok()?.to_zoned_datetime(self.zone.clone());
         let next = self.pattern.find_next_occurrence(&after, false).ok()?;
-        next.timestamp().as_millisecond().try_into().ok()
+        next.timestamp().as_millisecond().try_into().ok().map(Timestamp)
     }
 }
 
@@ -100,9 +111,11 @@ mod tests {
 
     fn next_in(zone: &str, expression: &str, after: &str, count: usize) -> Vec<String> {
         let cron = Cron::parse(&Cron::new(expression, zone).unwrap().to_string()).unwrap();
-        let after_ms = after.parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
-        let times = std::iter::successors(cron.next_ms(after_ms), |last_ms| cron.next_ms(*last_ms));
-        let text = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).unwrap().strftime("%d %H:%M").to_string();
+        let after = Timestamp(after.parse::<jiff::Timestamp>().unwrap().as_millisecond().cast_unsigned());
+        let times = std::iter::successors(cron.next_after(after), |last| cron.next_after(*last));
+        let text = |time: Timestamp| {
+            jiff::Timestamp::from_millisecond(time.0.cast_signed()).unwrap().strftime("%d %H:%M").to_string()
+        };
         times.take(count).map(text).collect()
     }
 

@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::DeliveryKind,
+    id::Timestamp,
     shard::{AsKey as _, HashRange, Key},
 };
 use parking_lot::Mutex;
@@ -73,7 +74,7 @@ pub(crate) struct Dispatcher {
     orders: Inbox<(Selection, Action)>,
     began: Instant,
     /// The time of the last activation, also in milliseconds since 1970.
-    activated: Mutex<(Instant, u64)>,
+    activated: Mutex<(Instant, Timestamp)>,
 }
 
 /// The entries of a change whose save is in progress. Dropping this hands them to their lanes.
@@ -104,7 +105,7 @@ impl Dispatcher {
             written: Broadcast::of(&supply.topics),
             orders: Inbox::default(),
             began: Instant::now(),
-            activated: Mutex::new((Instant::now(), 0)),
+            activated: Mutex::new((Instant::now(), Timestamp::MIN)),
         });
         dispatcher.engine.supervise("outbox", Arc::clone(&dispatcher));
         supply.extensions.insert(Arc::clone(&dispatcher));
@@ -127,7 +128,7 @@ impl Dispatcher {
 
     /// Finds what earlier owners have left. The shard's fence must be raised.
     pub(crate) async fn activate(&self) -> Result<(), StoreError> {
-        *self.activated.lock() = (Instant::now(), self.engine.now_ms());
+        *self.activated.lock() = (Instant::now(), self.engine.now());
         self.survey().await
     }
 
@@ -152,7 +153,7 @@ impl Dispatcher {
 
     /// Turns the calls of an entity into entries, for the save of its change.
     pub(crate) fn stage(&self, key: &Key, calls: Vec<Call>) -> StagedEntries<'_> {
-        let at_ms = self.engine.now_ms().cast_signed();
+        let sent_at = self.engine.now();
         let hash = key.key_hash();
         let mut staged = StagedEntries { dispatcher: self, entries: Vec::new(), is_saved: false };
         for call in calls {
@@ -163,7 +164,7 @@ impl Dispatcher {
             let module = self.module().to_owned();
             let id = EntryId { module, hash: hash.into(), receiver, stream, number, nonce: rand::random(), method };
             let key = key.as_bytes().to_vec();
-            staged.entries.push(Arc::new(Entry { id, key, at_ms, request, trace, ..Entry::default() }));
+            staged.entries.push(Arc::new(Entry { id, key, sent_at, request, trace, ..Entry::default() }));
         }
         staged
     }
@@ -208,9 +209,7 @@ impl Dispatcher {
             let follow = async {
                 while let Ok(written) = commits.recv().await {
                     for receiver in &written.receivers {
-                        self.update(|lanes, now| {
-                            lanes.written(receiver, written.hash as u16, self.engine.now_ms(), now)
-                        });
+                        self.update(|lanes, now| lanes.written(receiver, written.hash as u16, self.engine.now(), now));
                     }
                 }
             };
@@ -254,7 +253,7 @@ impl DeliverySource for Dispatcher {
     }
 
     fn backlogs(&self) -> Vec<Backlog> {
-        self.lanes.lock().describe(self.tick(), self.engine.now_ms())
+        self.lanes.lock().describe(self.tick(), self.engine.now())
     }
 
     fn list(&self, _: &Selection, _: usize) -> DeliveriesResponse {
@@ -303,7 +302,7 @@ impl PageRead {
 
 impl Drop for PageRead {
     fn drop(&mut self) {
-        let now_ms = self.dispatcher.engine.now_ms();
-        self.dispatcher.update(|lanes, now| lanes.read_ends(&self.permit, &self.cursor, self.page.take(), now, now_ms));
+        let time = self.dispatcher.engine.now();
+        self.dispatcher.update(|lanes, now| lanes.read_ends(&self.permit, &self.cursor, self.page.take(), now, time));
     }
 }

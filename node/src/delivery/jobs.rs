@@ -146,15 +146,15 @@ impl CronJob {
     }
 
     /// Returns the time of the next attempt, or `None` if there is none.
-    fn due_ms(&self, record: &Record, now_ms: u64) -> Option<u64> {
+    fn next_attempt(&self, record: &Record, now: Timestamp) -> Option<Timestamp> {
         if record.attempts.is_dead_letter {
             None
         } else if record.is_requested || record.runner.is_some() {
-            Some(now_ms)
+            Some(now)
         } else if record.attempts.count > 0 {
-            Some(now_ms + attempts::time_to_retry(&record.attempts, now_ms).as_millis() as u64)
+            Some(now.saturating_add(attempts::time_to_retry(&record.attempts, now)))
         } else {
-            self.cron.next_ms(record.done_until.0)
+            self.cron.next_after(record.done_until)
         }
     }
 
@@ -186,12 +186,12 @@ impl CronJob {
             let now = context.clock.until_trusted().await;
             let state = Arc::clone(&states.borrow_and_update());
             let Some(record) = self.enrolled(now).await else { continue };
-            let due_ms = self.due_ms(&record, now.0);
+            let due = self.next_attempt(&record, now);
             let last_ms = record.began.unwrap_or_default().0;
-            let times = RunTimes { last_ms, next_ms: due_ms.unwrap_or_default(), is_job: true };
+            let times = RunTimes { last_ms, next_ms: due.unwrap_or_default().0, is_job: true };
             context.tasks.supervisor().task_timed(self.name, times);
 
-            let mut wait = due_ms.map_or(Duration::MAX, |due_ms| Duration::from_millis(due_ms.saturating_sub(now.0)));
+            let mut wait = due.map_or(Duration::MAX, |due| due.saturating_duration_since(now));
             if state.runs_elsewhere(&record, context.module(), &self.proposer.me) {
                 wait = Duration::MAX;
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
@@ -241,7 +241,7 @@ impl CronJob {
                     format!("has failed: {}", attempts.error)
                 }
                 Outcome::NextPeriod(attempts) => {
-                    next.done_until = Timestamp(self.engine.now_ms());
+                    next.done_until = self.engine.now();
                     next.attempts = attempts.clone();
                     format!("has failed, and waits for its next time: {}", attempts.error)
                 }
@@ -314,7 +314,7 @@ impl Source for CronJob {
             return Ok(0);
         }
         let is_requested = action == Action::Retry;
-        let done_until = Timestamp(self.engine.now_ms());
+        let done_until = self.engine.now();
         let next = Record { attempts: Attempts::default(), is_requested, done_until, ..record };
         let text = if is_requested { "is retried" } else { "waits for its next time" };
         if self.set(next, JobStep::Requested, text.to_owned()).await {
@@ -334,13 +334,13 @@ impl DeliverySource for CronJob {
         if !self.is_first_host() {
             return Vec::new();
         }
-        let now_ms = self.engine.now_ms();
+        let now = self.engine.now();
         let record = self.record().unwrap_or_default();
         let Attempts { count, is_dead_letter, failing_since_ms, .. } = record.attempts;
-        let due_ms = if self.is_enrolled.load(Relaxed) { self.due_ms(&record, now_ms) } else { Some(now_ms) };
-        let is_waiting = is_dead_letter || count > 0 || due_ms.is_some_and(|due_ms| due_ms <= now_ms);
+        let due = if self.is_enrolled.load(Relaxed) { self.next_attempt(&record, now) } else { Some(now) };
+        let is_waiting = is_dead_letter || count > 0 || due.is_some_and(|due| due <= now);
         let lag_ms =
-            if is_dead_letter { None } else { failing_since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)) };
+            if is_dead_letter { None } else { failing_since_ms.map(|since_ms| now.millis_since(Timestamp(since_ms))) };
         vec![Backlog {
             kind: DeliveryKind::Job.as_str().to_owned(),
             target: self.name.to_owned(),
@@ -349,7 +349,7 @@ impl DeliverySource for CronJob {
             delivered: self.delivered.load(Relaxed),
             lag_ms,
             error: record.attempts.error,
-            next_attempt_ms: if is_waiting { due_ms.map(|due_ms| due_ms.saturating_sub(now_ms)) } else { None },
+            next_attempt_ms: if is_waiting { due.map(|due| due.millis_since(now)) } else { None },
         }]
     }
 
@@ -361,7 +361,7 @@ impl DeliverySource for CronJob {
         let run = admin::Delivery {
             kind: DeliveryKind::Job.as_str().to_owned(),
             name: self.name.to_owned(),
-            due_ms: self.due_ms(&record, self.engine.now_ms()).unwrap_or(record.began.unwrap_or_default().0),
+            due_ms: self.next_attempt(&record, self.engine.now()).or(record.began).unwrap_or_default().0,
             cron: self.cron.to_string(),
             ..admin::Delivery::default()
         };
@@ -389,17 +389,17 @@ impl Delivery for Run<'_> {
         Details { kind: DeliveryKind::Job, name, key: None, idempotency_key: String::new(), timeout }
     }
 
-    fn next_period_ms(&self, now_ms: u64) -> Option<u64> {
-        self.job.cron.next_ms(now_ms)
+    fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
+        self.job.cron.next_after(now)
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
         let CronJob { engine, proposer: Proposer { me, .. }, name, .. } = self.job;
         let term = engine.context.tasks.gate().lease().held_term();
         self.term = term.ok_or_else(|| Failure::Postponed("the node has no lease".to_owned()))?;
-        let now_ms = engine.now_ms();
+        let now = engine.now();
         let record = Record {
-            began: Some(Timestamp(now_ms)),
+            began: Some(now),
             runner: Some(me.clone()),
             attempts: running.clone(),
             is_requested: false,
@@ -408,7 +408,7 @@ impl Delivery for Run<'_> {
         if !self.job.set(record, JobStep::Begun, format!("begins on {}", me.node)).await {
             return Err(Failure::Postponed("the placement log has not confirmed the start".to_owned()));
         }
-        engine.context.tasks.supervisor().task_timed(name, RunTimes { last_ms: now_ms, next_ms: now_ms, is_job: true });
+        engine.context.tasks.supervisor().task_timed(name, RunTimes { last_ms: now.0, next_ms: now.0, is_job: true });
         Ok(())
     }
 

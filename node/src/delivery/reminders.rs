@@ -20,6 +20,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, change_deliveries_request::Action},
     delivery::DeliveryKind,
+    id::Timestamp,
     shard::Key,
 };
 use parking_lot::Mutex;
@@ -97,7 +98,7 @@ pub(crate) struct Reminders {
     rate: Arc<RateLimit>,
     is_checkpointed: bool,
     /// The time at which the factory ran, in milliseconds since 1970.
-    began_ms: u64,
+    began: Timestamp,
     orders: Inbox<(Selection, Action)>,
 }
 
@@ -117,11 +118,11 @@ impl Reminders {
         let interval = Duration::from_secs(1) / per_second;
         let rate = context.shared.get_or_insert_with(|| RateLimit { interval, next: Mutex::new(Instant::now()) });
         if rows.is_some() {
-            schedule.set_paged_until(0);
+            schedule.set_paged_until(Timestamp::MIN);
         }
-        let began_ms = engine.now_ms();
+        let began = engine.now();
         let orders = Inbox::default();
-        let reminders = Self { engine: engine.clone(), schedule, owner, rows, rate, is_checkpointed, began_ms, orders };
+        let reminders = Self { engine: engine.clone(), schedule, owner, rows, rate, is_checkpointed, began, orders };
         engine.supervise("reminders", Arc::new(reminders));
     }
 
@@ -145,9 +146,9 @@ impl Reminders {
             let now = clock.until_trusted().await;
             match self.schedule.next() {
                 None => self.schedule.changed.notified().await,
-                Some(at) if at <= now.0 => {
+                Some(at) if at <= now => {
                     self.rate.wait().await;
-                    if let Some((key, alarm)) = clock.trusted().and_then(|now| self.schedule.take_due(now.0)) {
+                    if let Some((key, alarm)) = clock.trusted().and_then(|now| self.schedule.take_due(now)) {
                         return Firing::new(Arc::clone(&self), key, alarm);
                     }
                 }
@@ -161,11 +162,11 @@ impl Reminders {
 
     /// Retries or deletes the selected reminders of one entity.
     async fn change_key(self: Arc<Self>, key: Key, selection: Selection, action: Action) -> OrderResult {
-        let now_ms = self.engine.now_ms();
+        let now = self.engine.now();
         let edit = Box::new(|reminders: &mut Vec<SavedReminder>| {
             let mut count = 0;
             reminders.retain_mut(|reminder| {
-                let is_pending = reminder.due_ms <= now_ms || reminder.attempts.is_some();
+                let is_pending = reminder.due() <= now || reminder.attempts.is_some();
                 if !is_pending || !reminder.matches(&key, &selection) {
                     return true;
                 }
@@ -207,7 +208,7 @@ impl DeliverySource for Reminders {
     }
 
     fn backlogs(&self) -> Vec<Backlog> {
-        self.schedule.backlog(self.engine.now_ms()).into_iter().collect()
+        self.schedule.backlog(self.engine.now()).into_iter().collect()
     }
 
     fn list(&self, selection: &Selection, limit: usize) -> DeliveriesResponse {

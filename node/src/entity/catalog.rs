@@ -5,12 +5,13 @@ use std::sync::Arc;
 use outpost_proto::{
     admin::v1::{DeliveriesResponse, Delivery, EntitiesRequest, EntitiesResponse, StoredEntity},
     delivery::DeliveryKind,
-    id::ModuleName,
+    id::{ModuleName, Timestamp},
     shard::{HashRange, Key},
 };
 use prost::Message as _;
 
 use crate::{
+    BoxError,
     delivery::reminders::reminder::SavedReminders,
     host::{census::Catalog, deliveries::Selection},
     store::{
@@ -73,7 +74,7 @@ impl StoreCatalog {
         } else {
             // The store has no index of names, so a name is looked for among the next page.
             let limit = if selection.name.is_some() { MAX_PAGE } else { limit };
-            for entity in database.due(module, HashRange::ALL, &DueCursor::behind_time(-1), i64::MAX, limit).await? {
+            for entity in database.due(module, HashRange::ALL, &DueCursor::start(), Timestamp::MAX, limit).await? {
                 listed.deliveries.extend(described(&entity.key, &entity.reminders, selection));
             }
         }
@@ -85,14 +86,14 @@ impl StoreCatalog {
     }
 }
 
-fn stored(ListedEntity { key, row, changed_ms, reminder_count }: ListedEntity) -> StoredEntity {
+fn stored(ListedEntity { key, row, changed_at, reminder_count }: ListedEntity) -> StoredEntity {
     StoredEntity {
         key: key.as_bytes().to_vec(),
         version: row.version,
         state: Some(String::from_utf8_lossy(&row.state).into_owned()),
         reminders: row.reminders,
         reminder_count: reminder_count.cast_unsigned(),
-        changed_ms: changed_ms.cast_unsigned(),
+        changed_ms: changed_at.0,
     }
 }
 
@@ -102,7 +103,7 @@ fn failed_call(entry: Entry) -> Delivery {
         key: Key::new(&entry.key).to_string(),
         name: entry.id.idempotency_key(),
         method: entry.id.method.clone(),
-        due_ms: entry.at_ms.cast_unsigned(),
+        due_ms: entry.sent_at.0,
         ..Delivery::default()
     };
     entry.attempts().describe(call)
@@ -116,9 +117,9 @@ fn described(key: &Key, encoded: &[u8], selection: &Selection) -> Vec<Delivery> 
 
 #[async_trait::async_trait]
 impl Catalog for StoreCatalog {
-    async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, String> {
-        self.store.era_of(recorded).map_err(|error| error.to_string())?;
-        self.page(request).await.map_err(|error| error.to_string())
+    async fn entities(&self, recorded: Option<&str>, request: &EntitiesRequest) -> Result<EntitiesResponse, BoxError> {
+        self.store.era_of(recorded)?;
+        Ok(self.page(request).await?)
     }
 
     async fn deliveries(
@@ -126,8 +127,8 @@ impl Catalog for StoreCatalog {
         recorded: Option<&str>,
         selection: &Selection,
         limit: usize,
-    ) -> Result<DeliveriesResponse, String> {
-        self.store.era_of(recorded).map_err(|error| error.to_string())?;
-        self.list(selection, limit).await.map_err(|error| error.to_string())
+    ) -> Result<DeliveriesResponse, BoxError> {
+        self.store.era_of(recorded)?;
+        Ok(self.list(selection, limit).await?)
     }
 }

@@ -59,11 +59,12 @@ pub struct Durable<T>(DurableMap<T>);
 /// use tonic::Status;
 ///
 /// async fn take_one(stock: &DurableMap<u32>, product: &str) -> Result<(), Status> {
-///     let take = |left: &mut u32| {
-///         *left = left.checked_sub(1).ok_or_else(|| Status::failed_precondition("sold out"))?;
-///         Ok(())
-///     };
-///     stock.try_change(product, take).await
+///     stock
+///         .try_change(product, |left| {
+///             *left = left.checked_sub(1).ok_or_else(|| Status::failed_precondition("sold out"))?;
+///             Ok(())
+///         })
+///         .await
 /// }
 /// ```
 #[derive(Debug)]

@@ -62,11 +62,11 @@ const IDLE: Duration = Duration::from_secs(15 * 60);
 pub(super) fn maker<T: EntityState>(parameter: StateParameter, versions: Versions<T>) -> StateMaker {
     let described = versions.clone();
     let schema = Arc::new(move || Some(described.schema().clone()));
-    let make = move || {
+    let make = Arc::new(move || {
         let table = Arc::new(Table::new(versions.clone(), parameter));
         ErasedState::of(Arc::clone(&table), Some(table))
-    };
-    StateMaker { parameter, entity_type: Some(TypeId::of::<T>()), make: Arc::new(make), schema }
+    });
+    StateMaker { parameter, entity_type: Some(TypeId::of::<T>()), make, schema }
 }
 
 impl Module {

@@ -1,12 +1,13 @@
 //! Writes and deletes entities for operators, in a task of their shard.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use outpost_proto::{admin::v1::StoredEntity, shard::Key};
 use prost::Message as _;
 
 use super::{
+    error::EntityError,
     live::LiveEntities,
     sizes, storage,
     transaction::{Receipts, Transaction},
@@ -38,7 +39,8 @@ pub(super) async fn run<T: EntityState>(
         Import::Check(stored) => {
             let check = async move {
                 for stored in stored {
-                    decode(stored, &entities.table.versions).map_err(OrderError::Unreadable)?;
+                    decode(&stored, &entities.table.versions)
+                        .map_err(|error| OrderError::Unreadable(describe(&stored, &error)))?;
                 }
                 Ok(0)
             };
@@ -60,10 +62,10 @@ async fn put<T: EntityState>(
     stored: StoredEntity,
     overwrite: bool,
 ) -> OrderResult {
-    let entity = decode(stored, &entities.table.versions).map_err(OrderError::Failed)?;
-    let key = entity.key().clone();
+    let entity =
+        decode(&stored, &entities.table.versions).map_err(|error| OrderError::Failed(describe(&stored, &error)))?;
     let written = write(&entities, &topics, entity, overwrite).await;
-    written.map(u64::from).map_err(|error| OrderError::Failed(format!("entity {key:?}: {error}")))
+    written.map(u64::from).map_err(|error| OrderError::Failed(describe(&stored, &error)))
 }
 
 async fn write<T: EntityState>(
@@ -94,14 +96,16 @@ async fn write<T: EntityState>(
 }
 
 /// Reads an entity of an operator, and checks that it could be saved.
-fn decode<T: EntityState>(stored: StoredEntity, versions: &Versions<T>) -> Result<Entity<T>, String> {
+fn decode<T: EntityState>(stored: &StoredEntity, versions: &Versions<T>) -> Result<Entity<T>, EntityError> {
     let key = Key::new(&stored.key);
-    let Some(state) = stored.state else { return Ok(Entity::empty(key)) };
-    let entity = versions.read(stored.version, Format::Json, state.as_bytes()).and_then(|decoded| {
-        let reminders = SavedReminders::decode(&*stored.reminders).map_err(|error| error.to_string())?;
-        let entity = Entity::restored(key.clone(), decoded, reminders.reminders);
-        sizes::check(&storage::encode(&entity, versions)?)?;
-        Ok(entity)
-    });
-    entity.map_err(|error| format!("entity {key:?}: {error}"))
+    let Some(state) = &stored.state else { return Ok(Entity::empty(key)) };
+    let decoded = versions.read(stored.version, Format::Json, state.as_bytes())?;
+    let reminders = SavedReminders::decode(&*stored.reminders)?.reminders;
+    let entity = Entity::restored(key, decoded, reminders);
+    sizes::check(&storage::encode(&entity, versions)?)?;
+    Ok(entity)
+}
+
+fn describe(stored: &StoredEntity, error: &dyn Display) -> String {
+    format!("entity {:?}: {error}", Key::new(&stored.key))
 }

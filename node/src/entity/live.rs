@@ -164,7 +164,7 @@ impl<T: EntityState> ReminderOwner for LiveEntities<T> {
 
     fn report_damage(&self, key: &Key, error: &prost::DecodeError) {
         if let Some(storage) = &self.storage {
-            storage.health.failed(key, Access::Decode, &error.to_string());
+            storage.health.failed(key, Access::Decode, error);
         }
     }
 }

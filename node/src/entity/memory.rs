@@ -57,7 +57,6 @@ impl ShardMemory {
     /// calls wait for an eviction.
     pub(super) fn excess(&mut self, node: &Arc<NodeMemory>) -> u64 {
         self.join(node);
-        let above = |bytes: u64, limit: u64| bytes.saturating_sub(limit / 10 * 9) + 1;
         above(node.bytes.load(Relaxed), node.limit).min(above(self.bytes, node.share()))
     }
 
@@ -77,6 +76,11 @@ impl Drop for ShardMemory {
             node.bytes.fetch_sub(self.bytes, Relaxed);
         }
     }
+}
+
+/// Returns the bytes that must go to get below nine tenths of a limit.
+fn above(bytes: u64, limit: u64) -> u64 {
+    bytes.saturating_sub(limit / 10 * 9) + 1
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+use super::error::EntityError;
 use crate::{module::Context, store::batch::Change, supervision::Problem};
 
 /// The most bytes of a state with its reminders. All calls of a node wait for the batch that has it.
@@ -24,11 +25,11 @@ pub(super) fn row_size(change: &Change) -> usize {
     change.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len())
 }
 
-/// Checks that a change is within the size limit. The error is for people.
-pub(super) fn check(change: &Change) -> Result<(), String> {
+/// Checks that a change is within the size limit.
+pub(super) fn check(change: &Change) -> Result<(), EntityError> {
     match row_size(change) {
         0..=MAX_ROW => Ok(()),
-        size => Err(format!("the entity is {size} bytes; the limit is {MAX_ROW}; divide it among more keys")),
+        size => Err(EntityError::TooLarge { size, limit: MAX_ROW }),
     }
 }
 
@@ -69,7 +70,7 @@ impl Sizes {
     ///
     /// # Errors
     /// The row is over the limit.
-    pub(super) fn admit(&self, change: &Change) -> Result<(), String> {
+    pub(super) fn admit(&self, change: &Change) -> Result<(), EntityError> {
         let Err(error) = check(change) else {
             self.record(&change.key, row_size(change));
             return Ok(());

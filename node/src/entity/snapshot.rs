@@ -17,6 +17,7 @@ use prost::Message;
 use tokio::{task::coop::consume_budget, time::timeout};
 
 use super::{
+    error::EntityError,
     table::{Cells, Table},
     value::{Entity, EntityState},
 };
@@ -79,7 +80,7 @@ impl<T: EntityState> Table<T> {
         Ok(record)
     }
 
-    fn decode(&self, record: &Record, is_sample: bool) -> Result<Decoded<T>, String> {
+    fn decode(&self, record: &Record, is_sample: bool) -> Result<Decoded<T>, EntityError> {
         let format = record.format();
         // The fingerprint does not cover opaque values, and the store must not lose a field of one.
         let decoded = if format == Format::MessagePack && record.fingerprint == self.versions.fingerprint() {
@@ -138,7 +139,7 @@ impl<T: EntityState> Table<T> {
         }
     }
 
-    fn put(&self, record: Record, is_sample: bool) -> Result<(), String> {
+    fn put(&self, record: Record, is_sample: bool) -> Result<(), BoxError> {
         let key = Key::new(&record.key);
         self.schedule.set(&key, &record.reminders);
         self.cells().remove(&key);
@@ -158,7 +159,9 @@ impl<T: EntityState> Table<T> {
 impl<T: EntityState> Snapshot for Table<T> {
     async fn snapshot(&self, out: &mut SnapshotWriter) -> Result<(), BoxError> {
         out.write(&MAGIC[..]).await?;
-        if let Some(specimen) = out.is_sample.then(|| self.specimen()).flatten() {
+        if out.is_sample
+            && let Some(specimen) = self.specimen()
+        {
             out.write(specimen.framed()?).await?;
         }
         let keys: Vec<Key> = Cells::by_use(self.cells(), u64::MAX).into_iter().map(|(_, key)| key).collect();

@@ -4,12 +4,13 @@
 //! database is settled by a later batch before the next load.
 
 use std::{
+    fmt::Display,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use outpost_proto::{shard::Key, text::with_causes};
+use outpost_proto::shard::Key;
 use prost::Message as _;
 use tokio::{
     sync::Semaphore,
@@ -18,6 +19,7 @@ use tokio::{
 use tracing::{Instrument as _, Span, info_span};
 
 use super::{
+    error::{EntityError, RequestError},
     sizes::Sizes,
     store_health::{Access, StoreHealth},
     value::{Entity, EntityState},
@@ -101,10 +103,10 @@ impl Storage {
         self.sizes.record(key, size);
         // An upgrade is the module's own code.
         let decoded = catch_unwind(AssertUnwindSafe(|| versions.read(version, Format::Json, &state)));
-        let decoded = decoded.unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_text(&*panic))));
+        let decoded = decoded.unwrap_or_else(|panic| Err(EntityError::Panicked(panic_text(&*panic).to_string())));
         let decoded = decoded.map_err(|error| self.not_loaded(key, Access::Load, &error))?;
         let reminders = SavedReminders::decode(&*reminders);
-        let reminders = reminders.map_err(|error| self.not_loaded(key, Access::Decode, &error.to_string()))?.reminders;
+        let reminders = reminders.map_err(|error| self.not_loaded(key, Access::Decode, &error))?.reminders;
         self.health.worked(key, Access::Load);
         Ok(Entity { row_size: size as u32, ..Entity::restored(key.clone(), decoded, reminders) })
     }
@@ -126,7 +128,7 @@ impl Storage {
         answer.map_err(|error| self.not_loaded(key, Access::Load, &error))
     }
 
-    fn not_loaded(&self, key: &Key, access: Access, error: &str) -> CallError {
+    fn not_loaded(&self, key: &Key, access: Access, error: &dyn Display) -> CallError {
         self.health.failed(key, access, error);
         CallError::NotLoaded { module: self.context.module().clone() }
     }
@@ -148,7 +150,7 @@ impl Storage {
             Err(problem) => {
                 let module = self.context.module().clone();
                 tracing::warn!(%module, key = ?entity.key(), "a change was rolled back: {problem}");
-                Err(CallError::Unsavable { module, problem })
+                Err(CallError::Unsavable { module, problem: problem.to_string() })
             }
         }
     }
@@ -184,21 +186,19 @@ impl Storage {
         Ok(result?)
     }
 
-    /// Waits for the store's response, and counts the time. The error is for operators.
+    /// Waits for the store's response, and counts the time.
     async fn request<R, E: Into<BoxError>>(
         &self,
         span: fn() -> Span,
         request: impl Future<Output = Result<R, E>>,
-    ) -> Result<R, String> {
+    ) -> Result<R, RequestError> {
         let limit = self.timeout;
         let span = if CallContext::is_recorded() { span() } else { Span::none() };
         let began = Instant::now();
         let response = timeout(limit, request).instrument(span).await;
         let metrics = &self.context.tasks.supervisor().facts.observer.metrics;
         metrics.store_us.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
-        let response =
-            response.map_err(|_| format!("it has not answered within {limit:?} (`Entities::store_timeout`)"))?;
-        response.map_err(|error| with_causes(&*error.into()))
+        response.map_err(|_| RequestError::Timeout(limit))?.map_err(|error| RequestError::Failed(error.into()))
     }
 
     /// Reports an outage of the store, and restarts the shard if the store has gone back in time. Never returns.
@@ -229,7 +229,7 @@ impl Storage {
 ///
 /// # Errors
 /// The state would not be read back as it is.
-pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Change, String> {
+pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>) -> Result<Change, EntityError> {
     let reminders = entity.reminders();
     let mut row = None;
     if entity.exists {
@@ -237,7 +237,7 @@ pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>)
         let reminders = SavedReminders { reminders: reminders.to_vec() }.encode_to_vec();
         row = Some(Row { version: versions.current().into(), state, reminders });
     }
-    let due_ms = wanted_from(reminders).map(|due_ms| i64::try_from(due_ms).unwrap_or(i64::MAX));
+    let due = wanted_from(reminders);
     let reminder_count = reminders.len() as i64;
-    Ok(Change { key: entity.key().clone(), row, reminder_count, due_ms, answer: None, sent: Vec::new(), taken: None })
+    Ok(Change { key: entity.key().clone(), row, reminder_count, due, answer: None, sent: Vec::new(), taken: None })
 }

@@ -3,7 +3,7 @@
 //! An outage and one damaged row look the same from here: some keys fail. Each is dropped from the list when it works again,
 //! in a call or in a probe. So a problem ends even if nobody calls.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use outpost_proto::shard::Key;
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ pub(super) enum Access {
 }
 
 impl Access {
-    fn describe(self, key: &Key, error: &str) -> String {
+    fn describe(self, key: &Key, error: &dyn Display) -> String {
         match self {
             Self::Load => format!("the store can't load entity {key:?}: {error}"),
             Self::Save => format!("the store can't save entity {key:?}: {error}"),
@@ -61,7 +61,7 @@ impl StoreHealth {
     }
 
     /// Reports a failure. Callers do not get its text, which may tell of the database.
-    pub(super) fn failed(&self, key: &Key, access: Access, error: &str) {
+    pub(super) fn failed(&self, key: &Key, access: Access, error: &dyn Display) {
         let text = access.describe(key, error);
         let mut failures = self.failures.lock();
         match failures.get(key) {

@@ -159,13 +159,14 @@ impl<T: EntityState> Table<T> {
             cell.used.store(cells.uses, Relaxed);
             return Some(Arc::clone(cell));
         }
-        cells.memory.has_room(node, has_store).then(|| {
-            let key = Key::new(key);
-            let entity = (!has_store).then(|| Entity::empty(key.clone()));
-            let cell = cells.insert(key, entity, 0);
-            cells.list(&cell);
-            cell
-        })
+        if !cells.memory.has_room(node, has_store) {
+            return None;
+        }
+        let key = Key::new(key);
+        let entity = if has_store { None } else { Some(Entity::empty(key.clone())) };
+        let cell = cells.insert(key, entity, 0);
+        cells.list(&cell);
+        Some(cell)
     }
 
     /// Notes a change of an entity. The caller must hold the entity's lock.

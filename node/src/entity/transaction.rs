@@ -113,7 +113,7 @@ impl<'a, T: EntityState> Transaction<'a, T> {
     #[inline]
     pub(super) async fn commit(mut self, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
         if self.entity.has_effect() || receipts.taken.is_some() {
-            self.entity.prepare_commit(|| self.entities.context.clock.now().0);
+            self.entity.prepare_commit(|| self.entities.context.clock.now());
             if let Some(storage) = &self.entities.storage {
                 return self.save(storage, receipts, broadcasts).boxed().await;
             }

@@ -104,7 +104,9 @@ impl<S, T: EntityState> KeyedService<S, T> {
         let baggage = CallContext::current().baggage;
         let found = key.with_bytes(|key| {
             key_field::check(field, key)?;
-            baggage.map_or(Ok(()), |baggage| refuse_circle(baggage, service.name, key))?;
+            if let Some(baggage) = baggage {
+                refuse_circle(baggage, service.name, key)?;
+            }
             Ok(entities.try_open_cell(key))
         });
         let cell = match found.map_err(CallError::into_inside_status)? {
@@ -134,6 +136,14 @@ fn refuse_circle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), Ca
 
 fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String {
     chain.map(|entity| format!("{} {:?}", entity.service, Key::new(&entity.key))).collect::<Vec<_>>().join(" -> ")
+}
+
+/// Returns the entities that a call has come through, after `prefix`. Returns nothing if there are none.
+fn describe_origin(prefix: &str, baggage: Option<BaggageId>) -> String {
+    match baggage.map(BaggageId::entities) {
+        Some(chain) if !chain.is_empty() => format!("{prefix} {}", describe(chain.iter())),
+        _ => String::new(),
+    }
 }
 
 impl<T: EntityState> Visit<'_, T> {
@@ -242,15 +252,11 @@ impl<T: EntityState> Visit<'_, T> {
     }
 
     fn busy(&self, why: &str) -> String {
-        let from = |words: &str, baggage: Option<BaggageId>| {
-            let chain = baggage.map(BaggageId::entities).filter(|chain| !chain.is_empty());
-            chain.map(|chain| format!("{words} {}", describe(chain.iter()))).unwrap_or_default()
-        };
         let EntityService { name, methods } = self.service;
         let Cell { key, method, baggage, .. } = &*self.cell;
         let holder = methods.get(usize::from(method.load(Relaxed))).map_or("a method", |(name, _)| name);
-        let origin = from(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
-        let own = from("; it comes from", self.baggage);
+        let origin = describe_origin(" from", NonZeroU64::new(baggage.load(Relaxed)).map(BaggageId));
+        let own = describe_origin("; it comes from", self.baggage);
         format!("{name} {key:?} is busy: a call of {holder}{origin} holds it, and {why}{own}")
     }
 }
@@ -345,8 +351,8 @@ impl<T: EntityState> Turn<'_, T> {
         match origin.map(|origin| *origin) {
             None => {}
             Some(Origin::Reminder(firing)) => {
-                let now_ms = visit.entities.context.clock.now().0;
-                transaction.entity.reminders_mut().retain_mut(|it| it.firing() != firing || it.end_firing(now_ms));
+                let now = visit.entities.context.clock.now();
+                transaction.entity.reminders_mut().retain_mut(|it| it.firing() != firing || it.end_firing(now));
                 transaction.entity.is_changed = true;
             }
             Some(Origin::Outbox(entry)) => {

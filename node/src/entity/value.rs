@@ -2,7 +2,10 @@
 
 use std::ops::{Deref, DerefMut};
 
-use outpost_proto::shard::{AsKey, Key};
+use outpost_proto::{
+    id::Timestamp,
+    shard::{AsKey, Key},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 
@@ -12,6 +15,7 @@ use crate::{
         reminders::reminder::{Reminder, SavedReminder},
     },
     state::{
+        error::StateError,
         format::Format,
         unknown_fields::{Decoded, UnknownFields},
     },
@@ -167,8 +171,8 @@ impl<T> Entity<T> {
 
     /// Cancels a reminder, and returns whether there was one. Its method does not run after this.
     pub fn cancel(&mut self, name: &str) -> bool {
-        let cancelled =
-            self.rare.as_mut().is_some_and(|it| it.reminders.extract_if(.., |it| it.name == name).count() > 0);
+        let Some(rare) = &mut self.rare else { return false };
+        let cancelled = rare.reminders.extract_if(.., |it| it.name == name).count() > 0;
         self.is_changed |= cancelled;
         cancelled
     }
@@ -211,7 +215,7 @@ impl<T> Entity<T> {
     }
 
     /// Adds the unknown fields to the encoded state.
-    pub(super) fn with_unknown(&self, format: Format, encoded: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub(super) fn with_unknown(&self, format: Format, encoded: Vec<u8>) -> Result<Vec<u8>, StateError> {
         match self.unknown() {
             Some(unknown) => unknown.merge(format, &encoded),
             None => Ok(encoded),
@@ -243,14 +247,14 @@ impl<T: EntityState> Entity<T> {
         self.is_changed || !self.sent().is_empty()
     }
 
-    /// Turns a working copy into the entity that is committed. `now_ms` returns the cluster's time.
+    /// Turns a working copy into the entity that is committed. `now` returns the cluster's time.
     #[inline]
-    pub(super) fn prepare_commit(&mut self, now_ms: impl Fn() -> u64) {
+    pub(super) fn prepare_commit(&mut self, now: impl Fn() -> Timestamp) {
         self.is_changed = false;
         let Some(rare) = &mut self.rare else { return };
         rare.idempotency_key = None;
         for reminder in &mut rare.reminders {
-            reminder.begin_delay(&now_ms);
+            reminder.begin_delay(&now);
         }
         UnknownFields::follow(&mut rare.unknown, &self.state);
         self.shrink();

@@ -12,16 +12,18 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use twox_hash::XxHash3_64;
 
+use super::error::EntityError;
 use crate::{
     BoxError,
     state::{
+        error::StateError,
         format::Format,
         schema,
         unknown_fields::{self, Decoded},
     },
 };
 
-type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, String> + Send + Sync>;
+type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, StateError> + Send + Sync>;
 
 /// The versions of an entity's state, whose present form is `T`. The argument of [`Module::versions`](crate::Module::versions).
 ///
@@ -76,11 +78,11 @@ impl<T: DeserializeOwned + 'static> Versions<T> {
     pub fn then<N: 'static>(self, upgrade: impl Fn(T) -> N + Send + Sync + 'static) -> Versions<N> {
         let upgrade = Arc::new(upgrade);
         let own: Reader<T> = Arc::new(|format: Format, encoded: &[u8]| format.decode(encoded));
-        let upgraded = |read: Reader<T>| -> Reader<N> {
+        let mut earlier: Vec<Reader<N>> = Vec::new();
+        for read in self.earlier.into_iter().chain([own]) {
             let upgrade = Arc::clone(&upgrade);
-            Arc::new(move |format: Format, encoded: &[u8]| read(format, encoded).map(&*upgrade))
-        };
-        let earlier = self.earlier.into_iter().chain([own]).map(upgraded).collect();
+            earlier.push(Arc::new(move |format: Format, encoded: &[u8]| read(format, encoded).map(&*upgrade)));
+        }
         Versions { oldest: self.oldest, earlier, traced: Arc::default() }
     }
 }
@@ -97,6 +99,16 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
     /// # Errors
     /// The first entity that a node would refuse, with its line and its field. A text without entities is an error too.
     pub fn read_export(&self, lines: &str) -> Result<Vec<(Key, T)>, BoxError> {
+        let mut entities = Vec::new();
+        for (number, line) in (1..).zip(lines.lines()) {
+            if !line.trim().is_empty() {
+                entities.push(self.read_line(line).map_err(|error| format!("line {number}: {error}"))?);
+            }
+        }
+        if entities.is_empty() { Err("the export has no entity, so it proves nothing".into()) } else { Ok(entities) }
+    }
+
+    fn read_line(&self, line: &str) -> Result<(Key, T), BoxError> {
         #[derive(Deserialize)]
         struct Line<'a> {
             key: Option<String>,
@@ -106,32 +118,33 @@ impl<T: Serialize + DeserializeOwned> Versions<T> {
             #[serde(borrow)]
             state: &'a RawValue,
         }
-        let read = |line: &str| -> Result<(Key, T), BoxError> {
-            let Line { key, key_base64, version, state } = serde_json::from_str(line)?;
-            let key = Key::new(&key.map_or_else(|| BASE64.decode(key_base64.as_bytes()), |key| Ok(key.into_bytes()))?);
-            let state = self.read(version, Format::Json, state.get().as_bytes()).map(|decoded| decoded.state);
-            Ok((key.clone(), state.map_err(|error| format!("can't read entity {key:?}: {error}"))?))
+        let Line { key, key_base64, version, state } = serde_json::from_str(line)?;
+        let key = match key {
+            Some(text) => Key::new(&text),
+            None => Key::new(&BASE64.decode(key_base64.as_bytes())?),
         };
-        let numbered = (1..).zip(lines.lines()).filter(|(_, line)| !line.trim().is_empty());
-        let entities = numbered.map(|(number, line)| read(line).map_err(|error| format!("line {number}: {error}")));
-        let entities: Vec<(Key, T)> = entities.collect::<Result<_, _>>()?;
-        if entities.is_empty() { Err("the export has no entity, so it proves nothing".into()) } else { Ok(entities) }
+        match self.read(version, Format::Json, state.get().as_bytes()) {
+            Ok(decoded) => Ok((key, decoded.state)),
+            Err(error) => Err(format!("can't read entity {key:?}: {error}").into()),
+        }
     }
 
-    /// Reads a state of any version that this program knows. The error is for people.
-    pub(super) fn read(&self, version: i64, format: Format, encoded: &[u8]) -> Result<Decoded<T>, String> {
+    /// Reads a state of any version that this program knows.
+    pub(super) fn read(&self, version: i64, format: Format, encoded: &[u8]) -> Result<Decoded<T>, EntityError> {
         let oldest = i64::from(self.oldest);
         let current = i64::from(self.current());
+        if version > current {
+            return Err(EntityError::NewerVersion { version, current });
+        }
+        if version < oldest {
+            return Err(EntityError::OlderVersion { version, oldest });
+        }
+        if version < current {
+            return Ok(self.earlier[(version - oldest) as usize](format, encoded)?.into());
+        }
         match format {
-            _ if version > current => Err(format!(
-                "its state has version {version}, and this program knows only up to {current}; run the newer program"
-            )),
-            _ if version < oldest => Err(format!(
-                "its state has version {version}, and this program begins with {oldest}; keep its upgrade in `Module::versions`"
-            )),
-            _ if version < current => self.earlier[(version - oldest) as usize](format, encoded).map(Decoded::from),
-            Format::Json => unknown_fields::decode_whole(self.schema(), encoded),
-            Format::MessagePack => unknown_fields::decode(self.schema(), format, encoded),
+            Format::Json => Ok(unknown_fields::decode_whole(self.schema(), encoded)?),
+            Format::MessagePack => Ok(unknown_fields::decode(self.schema(), format, encoded)?),
         }
     }
 
@@ -179,7 +192,9 @@ mod tests {
     #[test]
     fn each_known_version_is_upgraded_and_any_other_is_refused() {
         let versions = Versions::since(2).then(|flag: bool| u8::from(flag)).then(|count: u8| vec![count]);
-        let read = |version, text: &str| versions.read(version, Format::Json, text.as_bytes()).map(|it| it.state);
+        let read = |version, text: &str| {
+            versions.read(version, Format::Json, text.as_bytes()).map(|it| it.state).map_err(|error| error.to_string())
+        };
         assert_eq!([read(2, "true"), read(3, "7"), read(4, "[8]")], [Ok(vec![1]), Ok(vec![7]), Ok(vec![8])]);
         assert!(read(1, "[8]").unwrap_err().contains("begins with 2"));
         assert!(read(5, "[8]").unwrap_err().contains("only up to 4"));

@@ -242,7 +242,7 @@ impl StreamExecutor {
 
     /// Moves the connection to the workers before its next stream begins, unless it is there already.
     pub(crate) fn leave_control(&self) {
-        for relocation in self.0.relocation.iter() {
+        if let Some(relocation) = &self.0.relocation {
             relocation.request();
         }
     }
@@ -342,7 +342,8 @@ impl Future for InlineStream {
         let polled = stream.as_mut().poll(cx);
         // Streams of a connection are polled one after the other, so this stream has asked.
         let asked = self.streams.0.streams.lock().asked.take();
-        if let Some(place) = asked.filter(|_| polled.is_pending())
+        if polled.is_pending()
+            && let Some(place) = asked
             && let Some(stream) = self.stream.take()
         {
             self.streams.put(stream, place);
@@ -373,6 +374,16 @@ impl<C: Future> ConnectionTask<C> {
     pub(crate) fn connection(&mut self) -> Option<Pin<&mut C>> {
         self.connection.as_mut().map(Pin::as_mut)
     }
+
+    /// Polls the streams until none is ready, or a [`SLICE`] of them has ended. Returns whether a whole slice has.
+    fn poll_slice(&mut self, cx: &mut Context<'_>) -> bool {
+        for _ in 0..SLICE {
+            if self.running.poll_next_unpin(cx) != Poll::Ready(Some(())) {
+                return false;
+            }
+        }
+        true
+    }
 }
 
 impl<C: Future> Drop for ConnectionTask<C> {
@@ -401,9 +412,10 @@ impl<C: Future> Future for ConnectionTask<C> {
             if this.streams.destination().is_some() {
                 return Poll::Pending;
             }
-            let staying = |stream| InlineStream { streams: this.streams.clone(), stream: Some(stream) };
-            this.running.extend(this.streams.0.streams.lock().begun.drain(..).map(staying));
-            if (0..SLICE).all(|_| this.running.poll_next_unpin(cx) == Poll::Ready(Some(()))) {
+            for stream in this.streams.0.streams.lock().begun.drain(..) {
+                this.running.push(InlineStream { streams: this.streams.clone(), stream: Some(stream) });
+            }
+            if this.poll_slice(cx) {
                 cx.waker().wake_by_ref();
                 break;
             }

@@ -70,7 +70,7 @@ impl Quickness {
     #[inline]
     pub(crate) fn watch<T>(&self, poll: impl FnOnce() -> T) -> T {
         let began = Instant::now();
-        let stopwatch = (!self.is_trusted()).then(|| Stopwatch::start(began));
+        let stopwatch = if self.is_trusted() { None } else { Some(Stopwatch::start(began)) };
         let polled = poll();
         let elapsed = began.elapsed();
         match stopwatch {
@@ -96,8 +96,9 @@ impl Quickness {
         let is_slow = took >= self.limit;
         let was_suspect = self.is_suspect.swap(is_slow, Relaxed);
         if !is_slow {
-            let count_down = |calls: &AtomicU64| calls.try_update(Relaxed, Relaxed, |calls| calls.checked_sub(1));
-            let _ = count_down(&self.owed).or_else(|_| count_down(&self.doubted));
+            if !count_down(&self.owed) {
+                count_down(&self.doubted);
+            }
         } else if was_suspect || took / FAR_TOO_SLOW >= self.limit {
             self.owed.fetch_max(self.penalty(took), Relaxed);
             self.doubt(took);
@@ -108,6 +109,11 @@ impl Quickness {
         let times = u64::try_from(took.as_nanos() / self.limit.as_nanos()).unwrap_or(u64::MAX);
         times.saturating_mul(PENALTY)
     }
+}
+
+/// Subtracts one call. Returns `false` if there were none left.
+fn count_down(calls: &AtomicU64) -> bool {
+    calls.try_update(Relaxed, Relaxed, |calls| calls.checked_sub(1)).is_ok()
 }
 
 #[cfg(test)]

@@ -87,24 +87,36 @@ impl Standby {
         let inward = PollLoop::with(connection.streams.turn().clone());
         let streams = connection.streams.clone();
         let mut own = Some(connection);
-        let mut turn = move |cx: &mut Context<'_>| {
-            if own.as_mut().is_none_or(|connection| connection.future.poll_unpin(cx).is_ready()) {
-                return Poll::Ready(None);
-            }
-            let Some(connection) = own.take_if(|_| streams.has_aside()) else { return Poll::Pending };
+        poll_fn(move |cx| inward.poll(cx, |cx| self.poll_turn(&mut own, &streams, cx)))
+    }
+
+    /// Polls the connection, and then runs the streams that it has put aside. `own` is empty while they run, and stays
+    /// empty if another task has taken the connection meanwhile.
+    fn poll_turn(
+        &self,
+        own: &mut Option<Connection>,
+        streams: &StreamExecutor,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Successor>> {
+        let Some(connection) = own else { return Poll::Ready(None) };
+        if connection.future.poll_unpin(cx).is_ready() {
+            return Poll::Ready(None);
+        }
+        if streams.has_aside()
+            && let Some(connection) = own.take()
+        {
             let ticket = self.deposit(connection);
             streams.run_aside(cx);
             match ticket.redeem() {
-                Deposit::Waiting { connection, .. } => own = Some(connection),
+                Deposit::Waiting { connection, .. } => *own = Some(connection),
                 Deposit::Relieved(successor) => {
                     streams.set_held(false);
                     return Poll::Ready(Some(successor));
                 }
                 Deposit::Moving => unreachable!("only the holder of the lock sees this state"),
             }
-            Poll::Pending
-        };
-        poll_fn(move |cx| inward.poll(cx, &mut turn))
+        }
+        Poll::Pending
     }
 
     fn deposit(&self, connection: Connection) -> Ticket<'_> {

@@ -5,6 +5,7 @@ use std::fmt;
 use outpost_proto::admin::v1 as admin;
 
 use super::{deliveries::Selection, inbox::Inbox};
+use crate::BoxError;
 
 /// The operators' view of the entities of one shard. Runs no code of the module.
 pub(crate) trait Census: fmt::Debug + Send + Sync {
@@ -17,14 +18,14 @@ pub(crate) trait Census: fmt::Debug + Send + Sync {
 
 /// The operators' view of a module's rows in the node's store. Runs no code of the module.
 ///
-/// `recorded` is the id of the cluster's store. The errors are for operators.
+/// `recorded` is the id of the cluster's store. The errors are the store's, whose type this layer does not know.
 #[async_trait::async_trait]
 pub(crate) trait Catalog: fmt::Debug + Send + Sync {
     async fn entities(
         &self,
         recorded: Option<&str>,
         request: &admin::EntitiesRequest,
-    ) -> Result<admin::EntitiesResponse, String>;
+    ) -> Result<admin::EntitiesResponse, BoxError>;
 
     /// Returns the deliveries that only the store knows, without their shards: failed calls, and upcoming reminders.
     async fn deliveries(
@@ -32,7 +33,7 @@ pub(crate) trait Catalog: fmt::Debug + Send + Sync {
         recorded: Option<&str>,
         selection: &Selection,
         limit: usize,
-    ) -> Result<admin::DeliveriesResponse, String>;
+    ) -> Result<admin::DeliveriesResponse, BoxError>;
 }
 
 /// An operator's order for the entities of a shard.

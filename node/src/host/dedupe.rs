@@ -175,20 +175,22 @@ impl Dedupe {
                 EarlierTries::Remembered => book.dropped() > old,
                 EarlierTries::Lost => !probes::is_broken(Rule::RepeatNeedsMemory),
             };
-            // For a client's retry, the entity asks its store. A node does not repeat such a call by itself, since the method
-            // may have had effects elsewhere.
-            let asks_store = |known: &Entry<'_, AnswerChannel>| {
-                earlier == EarlierTries::None && matches!(known, Entry::Answered(reply) if self.is_for_the_store(reply))
+            let known = match book.look(&key) {
+                // For a client's retry, the entity asks its store. A node does not repeat such a call by itself, since the
+                // method may have had effects elsewhere.
+                Some(Entry::Answered(reply)) if earlier == EarlierTries::None && self.is_for_the_store(reply) => None,
+                known => known,
             };
-            match book.look(&key).filter(|known| !asks_store(known)) {
+            match known {
                 None if may_have_forgotten => return Err(CallError::Forgotten { module: self.module.clone() }),
                 Some(Entry::Answered(reply)) => return Ok(Arc::clone(reply)),
                 Some(Entry::Runs(running)) => running.subscribe(),
                 None => {
                     let (sender, receiver) = watch::channel(None);
                     let running = Arc::new(sender);
-                    let full = |_| CallError::TooManyKept { module: self.module.clone(), most: self.bounds.entries };
-                    book.begin(key.clone(), Arc::clone(&running)).map_err(full)?;
+                    if book.begin(key.clone(), Arc::clone(&running)).is_err() {
+                        return Err(CallError::TooManyKept { module: self.module.clone(), most: self.bounds.entries });
+                    }
                     self.start(Run { table: Arc::downgrade(self), key, running }, run());
                     receiver
                 }

@@ -3,7 +3,7 @@
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use futures_util::future::BoxFuture;
@@ -124,7 +124,10 @@ impl<T> Future for ModuleCall<'_, T> {
             return Poll::Ready(Err(this.error(Refusal::Cut)));
         }
         match panics::poll(this.shard, this.path, this.context, &mut this.code, cx)? {
-            Poll::Pending => this.pass.poll_cut(cx).map(|()| Err(this.error(Refusal::Cut))),
+            Poll::Pending => {
+                ready!(this.pass.poll_cut(cx));
+                Poll::Ready(Err(this.error(Refusal::Cut)))
+            }
             Poll::Ready(ended) => {
                 if ended.is_ok() {
                     (this.check)(this.pass).map_err(|refusal| this.error(refusal))?;

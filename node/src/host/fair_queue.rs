@@ -30,7 +30,7 @@ pub(crate) struct Claim {
 impl Claim {
     /// Returns the client whose share the call counts against.
     fn holder(self) -> Option<u32> {
-        self.requester.client().filter(|_| self.is_stream)
+        if self.is_stream { self.requester.client() } else { None }
     }
 }
 
@@ -132,14 +132,16 @@ impl FairQueue {
             return (!self.has_turn.load(Ordering::Relaxed)).then_some(Share(None));
         }
         let mut state = self.state.lock();
-        (state.turn.is_none() && state.is_within_share(claim)).then(|| self.share(&mut state, claim))
+        if state.turn.is_some() || !state.is_within_share(claim) {
+            return None;
+        }
+        Some(self.share(&mut state, claim))
     }
 
     fn share(self: &Arc<Self>, state: &mut State, claim: Claim) -> Share {
-        Share(claim.holder().map(|client| {
-            *state.streams.entry(client).or_default() += 1;
-            (Arc::clone(self), client)
-        }))
+        let Some(client) = claim.holder() else { return Share(None) };
+        *state.streams.entry(client).or_default() += 1;
+        Share(Some((Arc::clone(self), client)))
     }
 
     /// Adds a call to a queue that has room for `most`. Returns `None` if there is no room for this call.

@@ -133,7 +133,8 @@ impl Gate {
     /// Runs a step of a task inside the gate, open or not. Returns `None` if the instance may not answer.
     pub(crate) fn visit<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
         let pass = self.part();
-        pass.may_answer().ok().map(|()| step())
+        pass.may_answer().ok()?;
+        Some(step())
     }
 
     /// Counts work as inside the gate, open or not. Only code that is inside already may rely on a move waiting for it.

@@ -66,10 +66,10 @@ impl HostedModule {
         let since = Instant::now();
         let permit = limiter.acquire(claim, deadline, size).await;
         self.observer.metrics.queued(since);
-        permit.map_err(|exceeded| {
+        if permit.is_err() {
             self.observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
-            CallError::OverBudget { module: self.observer.name.clone(), exceeded }
-        })
+        }
+        permit.map_err(|exceeded| CallError::OverBudget { module: self.observer.name.clone(), exceeded })
     }
 
     /// Checks whether a call of `shard` should begin that has waited for a thread from `arrived` until `now`.

@@ -151,7 +151,7 @@ impl Shard {
     /// Prepares a module's response to leave the instance that serves `epoch`. `encoded` returns the bytes of its message, if
     /// it has any, for the simulation.
     #[inline]
-    pub(crate) fn release<T>(
+    pub(crate) fn prepare_response<T>(
         &self,
         epoch: Epoch,
         response: &mut Response<T>,

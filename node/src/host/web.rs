@@ -7,7 +7,7 @@ use std::{
     convert::Infallible,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::{Buf as _, Bytes};
@@ -92,25 +92,26 @@ impl<S: WebService> GrpcService for Router<S> {
 
 async fn serve(router: impl WebService, request: Request) -> Result<Response, BoxError> {
     let (mut head, mut messages) = request.into_parts();
-    let exchange = Exchange::of(head.uri.path()).filter(|_| web::unwrap_request(&mut head).is_some());
+    let exchange = match Exchange::of(head.uri.path()) {
+        Some(exchange) if web::unwrap_request(&mut head).is_some() => exchange,
+        _ => return Err(Status::from(CallError::Malformed("it is no request of HTTP".to_owned())).into()),
+    };
     let verb = head.method.clone();
     let is_websocket =
         head.headers.get(header::UPGRADE).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
     let response = match exchange {
-        None => return Err(Status::from(CallError::Malformed("it is no request of HTTP".to_owned())).into()),
-        Some(Exchange::Request) => {
+        Exchange::Request => {
             let whole = messages.frame().await.transpose()?.map(unframed).and_then(|frame| frame.into_data().ok());
             router.respond(Request::from_parts(head, Body::new(Full::new(whole.unwrap_or_default())))).await?
         }
-        Some(Exchange::Upload) => {
-            router.respond(Request::from_parts(head, Body::new(messages.map_frame(unframed)))).await?
-        }
-        Some(Exchange::Upgrade) => {
-            let respond = |offer| {
+        Exchange::Upload => router.respond(Request::from_parts(head, Body::new(messages.map_frame(unframed)))).await?,
+        Exchange::Upgrade => {
+            let inbound = Body::new(messages.map_frame(unframed));
+            Box::pin(upgrade::offer(inbound, |offer| {
                 head.extensions.insert(offer);
                 router.respond(Request::from_parts(head, Body::empty()))
-            };
-            Box::pin(upgrade::offer(Body::new(messages.map_frame(unframed)), respond)).await?
+            }))
+            .await?
         }
     };
     let (mut head, body) = response.into_parts();
@@ -138,7 +139,7 @@ where
     }
     // The length of an empty body needs no field.
     let has_body = !matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-    if let Some(length @ 1..) = body.size_hint().exact().filter(|_| has_body) {
+    if has_body && let Some(length @ 1..) = body.size_hint().exact() {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }
     Ok(Response::from_parts(head, Body::new(RouterBody { body })))
@@ -158,20 +159,21 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>>> http_body::Body fo
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let carried = |frame: Result<Frame<Bytes>, B::Error>| match frame {
-            Ok(mut frame) => {
+        let frame = match ready!(self.project().body.poll_frame(cx)) {
+            None => return Poll::Ready(None),
+            Some(Ok(mut frame)) => {
                 if let Some(trailers) = frame.trailers_mut() {
                     web::escape(trailers);
                 }
-                Ok(frame)
+                frame
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 let error: BoxError = error.into();
                 tracing::debug!(error, "the body of a response has failed");
-                Ok(Frame::trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, (Code::Internal as i32).into())])))
+                Frame::trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, (Code::Internal as i32).into())]))
             }
         };
-        self.project().body.poll_frame(cx).map(|frame| frame.map(carried))
+        Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -7,6 +7,7 @@
 
 mod connection;
 mod details;
+mod error;
 mod health;
 mod interface;
 mod lookup;
@@ -93,6 +94,30 @@ struct Server {
     problem: Option<String>,
 }
 
+impl Servers {
+    /// Returns the servers that take calls, except those that were `tried`.
+    fn up(&self, tried: &[SocketAddr]) -> impl Iterator<Item = (&Server, &Arc<Subchannel>)> + Clone {
+        let untried = self.all.iter().filter(|(address, _)| !tried.contains(address));
+        untried.filter_map(|(_, server)| Some((server, server.subchannel.as_ref()?)))
+    }
+
+    /// Returns whether the lookup has failed, or each server was checked once.
+    fn are_checked(&self) -> bool {
+        self.lookup.is_some() || !self.all.is_empty() && self.all.values().all(Server::is_checked)
+    }
+}
+
+impl Server {
+    fn is_checked(&self) -> bool {
+        self.subchannel.is_some() || self.problem.is_some()
+    }
+
+    /// Returns whether both are up or both are down, with the same problem.
+    fn has_same_health(&self, other: &Self) -> bool {
+        self.subchannel.is_some() == other.subchannel.is_some() && self.problem == other.problem
+    }
+}
+
 /// The health of an address, as this node sees it.
 #[derive(Debug, Clone)]
 pub(crate) struct Health {
@@ -172,11 +197,10 @@ impl Upstream {
     ) -> Option<Arc<Subchannel>> {
         let servers = self.servers.borrow();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let untried = || servers.all.iter().filter(|(address, _)| !tried.contains(address));
-        let up = || untried().filter_map(|(_, server)| Some((server, server.subchannel.as_ref()?)));
-        let first = turn.checked_rem(up().count())?;
+        let up = servers.up(tried);
+        let first = turn.checked_rem(up.clone().count())?;
         // Each call holds its subchannel.
-        let best = up().skip(first).chain(up().take(first)).min_by_key(|(it, subchannel)| {
+        let best = up.clone().skip(first).chain(up.take(first)).min_by_key(|(it, subchannel)| {
             (is_ejected(subchannel.server), it.is_slow, it.priority, Arc::strong_count(subchannel))
         });
         best.map(|(_, subchannel)| Arc::clone(subchannel))
@@ -184,27 +208,25 @@ impl Upstream {
 
     /// Returns the number of servers that are up.
     pub(crate) fn count(&self) -> usize {
-        self.servers.borrow().all.values().filter(|server| server.subchannel.is_some()).count()
+        self.servers.borrow().up(&[]).count()
     }
 
     pub(crate) fn health(&self) -> Health {
         let servers = self.servers.borrow();
-        let up = || servers.all.values().filter(|server| server.subchannel.is_some());
+        let up = servers.up(&[]).count();
         let mut problems =
             servers.all.iter().filter_map(|(address, it)| Some(format!("{address}: {}", it.problem.as_ref()?)));
         Health {
-            up: up().count(),
+            up,
             known: servers.all.len(),
-            is_ready: up().count() > 0 && !up().any(|server| server.lacks_method),
+            is_ready: up > 0 && !servers.up(&[]).any(|(server, _)| server.lacks_method),
             problem: servers.lookup.clone().or_else(|| problems.next()),
         }
     }
 
     /// Waits until each server was checked once.
     pub(crate) async fn checked(&self) -> Health {
-        let is_checked = |server: &Server| server.subchannel.is_some() || server.problem.is_some();
-        let are_checked = |it: &Servers| it.lookup.is_some() || !it.all.is_empty() && it.all.values().all(is_checked);
-        drop(self.servers.clone().wait_for(are_checked).await);
+        drop(self.servers.clone().wait_for(Servers::are_checked).await);
         self.health()
     }
 }

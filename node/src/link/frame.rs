@@ -97,7 +97,9 @@ pub(crate) async fn whole(response: Response, lane: Lane) -> Result<Reply, Box<R
 fn broken(head: &HeaderMap, status: Status) -> Reply {
     let mut reply = Reply::of(status);
     headers::strip(&mut reply.headers);
-    if let (Some(epoch), Some(fence)) = (headers::epoch_of(head), headers::fence_of(head)) {
+    if let Some(epoch) = headers::epoch_of(head)
+        && let Some(fence) = headers::fence_of(head)
+    {
         headers::write_epoch(&mut reply.headers, epoch, fence);
     }
     reply
@@ -283,8 +285,8 @@ pub(crate) fn answer(id: u64, reply: Reply) -> MuxAnswer {
 
 /// Returns whether an answer is small enough for its lane.
 pub(crate) fn small_enough(answer: &MuxAnswer, lane: Lane) -> bool {
-    let size = |fields: &[MuxField]| -> usize { fields.iter().map(|field| field.name.len() + field.value.len()).sum() };
-    answer.body.len() <= lane.max_size() && size(&answer.headers) <= MAX_FIELDS
+    let header_size: usize = answer.headers.iter().map(|field| field.name.len() + field.value.len()).sum();
+    answer.body.len() <= lane.max_size() && header_size <= MAX_FIELDS
 }
 
 /// Writes the head of a call as header fields.
@@ -354,8 +356,11 @@ impl<H: Unpin> http_body::Body for MessageBody<H> {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let body = self.body.take().map(Frame::data);
-        Poll::Ready(body.or_else(|| self.held.take().map(|_| Frame::trailers(ok()))).map(Ok))
+        if let Some(body) = self.body.take() {
+            return Poll::Ready(Some(Ok(Frame::data(body))));
+        }
+        let has_ended = self.held.take().is_none();
+        Poll::Ready(if has_ended { None } else { Some(Ok(Frame::trailers(ok()))) })
     }
 }
 

@@ -32,6 +32,7 @@ use tokio_stream::Stream;
 use tonic::Status;
 
 use super::{
+    error::LinkError,
     frame::{self, EncodedCall},
     send_queue::{Outbox, Place},
 };
@@ -129,7 +130,10 @@ impl MuxClient {
     }
 
     /// Handles answers until there are no more, and returns why.
-    pub(crate) async fn take(&self, mut answers: impl Stream<Item = Result<CarryResponse, Status>> + Unpin) -> String {
+    pub(crate) async fn take(
+        &self,
+        mut answers: impl Stream<Item = Result<CarryResponse, Status>> + Unpin,
+    ) -> LinkError {
         let mut arrived = Vec::new();
         let mut last = None;
         let why = 'taking: loop {
@@ -156,16 +160,16 @@ impl MuxClient {
                     Ok(None) => {}
                     Err(status) => {
                         self.end(ended);
-                        break 'taking status.message().to_owned();
+                        break 'taking LinkError::Status(status);
                     }
                 }
             }
             self.end(ended);
             if over {
-                break "the other node ended the stream".to_owned();
+                break LinkError::StreamEnded;
             }
         };
-        self.close(last, &why);
+        self.close(last, &why.to_string());
         why
     }
 
@@ -175,8 +179,10 @@ impl MuxClient {
         let ended: Vec<_> =
             self.change(|calls| ended.into_iter().map(|(id, ended)| (calls.remove(id), ended)).collect());
         for (waiting, ended) in ended {
-            // The caller may have given up in this moment.
-            let _ = waiting.map(|waiting| waiting.answer.send(ended));
+            if let Some(waiting) = waiting {
+                // The caller may have given up in this moment.
+                let _ = waiting.answer.send(ended);
+            }
         }
     }
 

@@ -30,13 +30,12 @@ where
     let guard = ended.clone().drop_guard();
     let request = request.map(|body| Body::new(OutgoingStream { body, is_polled: false, ended: Some(ended) }));
     match send(request).await {
-        Ok(response) => {
-            let hold = move |frame| {
+        Ok(response) => Ok(response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
                 let _held = &guard;
                 frame
-            };
-            Ok(response.map(|body| Body::new(body.map_frame(hold))))
-        }
+            }))
+        })),
         // The request may yet go elsewhere.
         Err(unsent @ SendError::NotSent(..)) => {
             guard.disarm();

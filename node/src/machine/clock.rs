@@ -91,20 +91,14 @@ impl CoarseInstant {
         const CLOCKS: [ClockId; 2] = [ClockId::MonotonicCoarse, ClockId::RealtimeCoarse];
         #[cfg(not(target_os = "linux"))]
         const CLOCKS: [ClockId; 2] = [ClockId::Monotonic, ClockId::Realtime];
-        let read = |clock| {
-            let time = clock_gettime(clock);
-            // Each call reads these clocks four times, so this neither divides nor checks. The values fit until 2554.
-            (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
-        };
-        Self { monotonic: read(CLOCKS[0]), wall: read(CLOCKS[1]) }
+        Self { monotonic: read_nanos(CLOCKS[0]), wall: read_nanos(CLOCKS[1]) }
     }
 
     /// Returns the time of the simulated machine.
     #[cfg(outpost_simulation)]
     pub(crate) fn now() -> Self {
         let machine = super::simulated::machine();
-        let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        Self { monotonic: ns(machine.monotonic()), wall: ns(machine.wall()) }
+        Self { monotonic: nanos(machine.monotonic()), wall: nanos(machine.wall()) }
     }
 }
 
@@ -112,7 +106,19 @@ impl Add<Duration> for CoarseInstant {
     type Output = Self;
 
     fn add(self, time: Duration) -> Self {
-        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let ns = nanos(time);
         Self { monotonic: self.monotonic.saturating_add(ns), wall: self.wall.saturating_add(ns) }
     }
+}
+
+#[cfg(not(outpost_simulation))]
+#[inline]
+fn read_nanos(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    // Each call reads these clocks four times, so this neither divides nor checks. The values fit until 2554.
+    (time.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec as u64)
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }

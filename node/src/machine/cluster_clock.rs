@@ -64,9 +64,9 @@ impl ClusterClock {
         async move { drop(timeout(time.min(MAX_SLEEP), turns.changed()).await) }
     }
 
-    /// Waits until the cluster's time is at least this many milliseconds since 1970. Cancel safe.
-    pub(crate) async fn reaches(&self, time_ms: u64) {
-        while let left_ms @ 1.. = time_ms.saturating_sub(self.now().0) {
+    /// Waits until the cluster's time is at least `time`. Cancel safe.
+    pub(crate) async fn reaches(&self, time: Timestamp) {
+        while let left_ms @ 1.. = time.millis_since(self.now()) {
             self.sleep(Duration::from_millis(left_ms)).await;
         }
     }
@@ -98,8 +98,11 @@ impl ClusterClock {
     /// Returns the cluster's time, even if this node's clock is wrong. Returns `None` before the first comparison.
     pub(crate) fn agreed(&self) -> Option<Timestamp> {
         let verdict = (*self.verdict.borrow())?;
-        let estimate = || Timestamp(boot_ms().saturating_add(verdict.origin).try_into().unwrap_or_default());
-        Some(self.trusted().unwrap_or_else(|| self.turn(estimate())))
+        if let Some(now) = self.trusted() {
+            return Some(now);
+        }
+        let estimate = Timestamp(boot_ms().saturating_add(verdict.origin).try_into().unwrap_or_default());
+        Some(self.turn(estimate))
     }
 
     /// Returns the cluster's time, or this node's own before the first comparison.

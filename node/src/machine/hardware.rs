@@ -32,28 +32,15 @@ fn features() -> Vec<&'static str> {
 /// Returns the memory and the accelerators, as Linux lists them. Device files count, and not the bus: a container sees all
 /// devices on the bus, and has only its own files.
 fn listed(root: &Path) -> BTreeMap<&'static str, String> {
-    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let devices = |folder: &str, prefix: &str| -> Vec<String> {
-        let names = fs::read_dir(root.join(folder))
-            .into_iter()
-            .flatten()
-            .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        names.filter(|name| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok())).collect()
-    };
-    let vendor = |device: &String| match read(&format!("sys/class/drm/{device}/device/vendor")).trim() {
-        "0x1002" => Some("amd"),
-        "0x8086" => Some("intel"),
-        _ => None,
-    };
-    let mut gpus = vec!["nvidia"; devices("dev", "nvidia").len()];
-    gpus.extend(devices("dev/dri", "renderD").iter().filter_map(vendor));
-    let others =
-        [("dev/accel", "accel"), ("dev", "accel"), ("dev", "neuron")].map(|(folder, name)| devices(folder, name).len());
-    let kibibytes = read("proc/meminfo")
+    let mut gpus = vec!["nvidia"; devices(root, "dev", "nvidia").len()];
+    gpus.extend(devices(root, "dev/dri", "renderD").iter().filter_map(|device| gpu_vendor(root, device)));
+    let others = [("dev/accel", "accel"), ("dev", "accel"), ("dev", "neuron")]
+        .map(|(folder, name)| devices(root, folder, name).len());
+    let kibibytes = read(root, "proc/meminfo")
         .strip_prefix("MemTotal:")
         .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
     let limits = ["sys/fs/cgroup/memory.max", "sys/fs/cgroup/memory/memory.limit_in_bytes"]
-        .map(|path| read(path).trim().parse().ok());
+        .map(|path| read(root, path).trim().parse().ok());
     let bytes = limits.into_iter().flatten().chain(kibibytes.map(|kibibytes| kibibytes << 10)).min();
     let all = [
         (labels::MEMORY, bytes.map(|bytes| (bytes >> 30).to_string())),
@@ -64,6 +51,27 @@ fn listed(root: &Path) -> BTreeMap<&'static str, String> {
         (labels::ACCELERATORS, Some(others.iter().sum::<usize>().to_string())),
     ];
     all.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
+}
+
+/// Returns the contents of a file, or nothing if it can't be read.
+fn read(root: &Path, path: &str) -> String {
+    fs::read_to_string(root.join(path)).unwrap_or_default()
+}
+
+/// Returns the names in a folder that consist of `prefix` and a number.
+fn devices(root: &Path, folder: &str, prefix: &str) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(root.join(folder)) else { return Vec::new() };
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    names.filter(|name| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok())).collect()
+}
+
+/// Returns the vendor of a render device, by its PCI vendor id.
+fn gpu_vendor(root: &Path, device: &str) -> Option<&'static str> {
+    match read(root, &format!("sys/class/drm/{device}/device/vendor")).trim() {
+        "0x1002" => Some("amd"),
+        "0x8086" => Some("intel"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

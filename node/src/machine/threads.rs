@@ -70,13 +70,12 @@ impl Threads {
         if cfg!(outpost_simulation) {
             return Ok(Self::current());
         }
-        let build = || {
+        // tokio panics if the system refuses a thread.
+        let built = std::panic::catch_unwind(|| {
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.thread_name(name).worker_threads(count).on_thread_start(prepare).enable_all().build()
-        };
-        // tokio panics if the system refuses a thread.
-        let runtime =
-            std::panic::catch_unwind(build).map_err(|_| io::Error::other("the system has no more threads"))??;
+        });
+        let runtime = built.map_err(|_| io::Error::other("the system has no more threads"))??;
         Ok(Self(Opaque::new(Inner { handle: runtime.handle().clone(), owned: Some(runtime) })))
     }
 
@@ -87,8 +86,12 @@ impl Threads {
     /// Returns the time that each worker has worked; `None` for one that sleeps. The time stands still during a poll.
     pub(crate) fn worked(&self) -> Vec<Option<Duration>> {
         let metrics = self.0.handle.metrics();
-        let is_awake = |worker| metrics.worker_park_unpark_count(worker).is_multiple_of(2);
-        (0..metrics.num_workers()).map(|it| is_awake(it).then(|| metrics.worker_total_busy_duration(it))).collect()
+        let mut worked = Vec::with_capacity(metrics.num_workers());
+        for worker in 0..metrics.num_workers() {
+            let is_awake = metrics.worker_park_unpark_count(worker).is_multiple_of(2);
+            worked.push(is_awake.then(|| metrics.worker_total_busy_duration(worker)));
+        }
+        worked
     }
 
     /// Runs `body` on the calling thread. The tasks, timers and sockets that `body` creates belong to these threads.

@@ -91,10 +91,10 @@ pub(crate) fn encode(member: &Member) -> Result<Words, SizeError> {
             return Err(SizeError::Value { what: format!("`{key}`"), bytes: value.len() });
         }
     }
-    let size = |(key, value): &(String, String)| key.len() + value.len();
-    let bytes = words.iter().map(size).sum::<usize>() + RESERVED;
+    let bytes = words.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() + RESERVED;
     if bytes > TOTAL_MAX {
-        let largest = words.iter().max_by_key(|word| size(word)).map(|(key, _)| format!("`{key}`"));
+        let largest =
+            words.iter().max_by_key(|(key, value)| key.len() + value.len()).map(|(key, _)| format!("`{key}`"));
         return Err(SizeError::Total { what: largest.unwrap_or_default(), bytes });
     }
     words.extend(troubles(member, (TOTAL_MAX - bytes) / 2)?);
@@ -119,7 +119,9 @@ pub(crate) fn fit(hosting: &mut BTreeMap<ModuleName, InstanceReport>) -> Result<
     let mut bytes = 0;
     let mut omitted = 0;
     for (module, mut hosted) in all {
-        if let Some(error) = hosted.error.as_mut().filter(|_| share < ERROR_MAX) {
+        if share < ERROR_MAX
+            && let Some(error) = &mut hosted.error
+        {
             error.truncate(cut(error, share).len());
         }
         bytes += json(&(&module, shortened(&hosted))).len();
@@ -185,7 +187,6 @@ fn object<K: Serialize + ToString, V: Serialize>(
     key: &str,
     entries: impl Iterator<Item = (K, V)>,
 ) -> Result<Words, SizeError> {
-    let name = |part: usize| if part == 0 { key.to_owned() } else { format!("{key}.{part}") };
     let mut words = Words::new();
     let mut text = String::new();
     for (entry, value) in entries {
@@ -195,15 +196,20 @@ fn object<K: Serialize + ToString, V: Serialize>(
             return Err(SizeError::Value { what: format!("`{what}` of `{key}`"), bytes: pair.len() + 2 });
         }
         if text.len() + pair.len() + 2 > VALUE_MAX {
-            words.push((name(words.len()), format!("{text}}}")));
+            words.push((part_key(key, words.len()), format!("{text}}}")));
             text.clear();
         }
         text.push(if text.is_empty() { '{' } else { ',' });
         text.push_str(&pair);
     }
     let last = if text.is_empty() { "{}".to_owned() } else { format!("{text}}}") };
-    words.push((name(words.len()), last));
+    words.push((part_key(key, words.len()), last));
     Ok(words)
+}
+
+/// Returns the key of one part of an object.
+fn part_key(key: &str, part: usize) -> String {
+    if part == 0 { key.to_owned() } else { format!("{key}.{part}") }
 }
 
 /// The value of an object without entries.
@@ -295,25 +301,24 @@ pub(crate) fn members(
     all: impl Iterator<Item = (NodeId, Arc<Member>)>,
     cluster: &str,
 ) -> (Members, Vec<(NodeId, Arc<Member>)>) {
-    let of_another = |member: &Member| !cluster.is_empty() && !member.cluster.is_empty() && member.cluster != cluster;
-    let (strangers, all): (Vec<_>, Vec<_>) = all.partition(|(_, member)| of_another(member));
+    let (strangers, mut all): (Vec<_>, Vec<_>) =
+        all.partition(|(_, member)| !cluster.is_empty() && !member.cluster.is_empty() && member.cluster != cluster);
     // A node that has yet to join may belong to another cluster, so it must not hide a live member of the same name.
     let there: Vec<NodeId> = all
         .iter()
         .filter(|(_, member)| member.alive && !cluster.is_empty() && member.cluster == cluster)
         .map(|(node, _)| node.clone())
         .collect();
-    let hidden = |node: &NodeId, member: &Member| member.cluster != cluster && there.contains(node);
-    (newest(all.into_iter().filter(|(node, member)| !hidden(node, member))), strangers)
+    all.retain(|(node, member)| member.cluster == cluster || !there.contains(node));
+    (newest(all.into_iter()), strangers)
 }
 
 /// Returns one member for each name: the newest generation, alive or not. An old process must not come back into view
 /// because the new one is gone. If two processes have one generation, all nodes must choose the same one.
 fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
-    let process = |member: &Member| Process { generation: member.generation, address: member.address };
     let mut members = Members::new();
     for (node, member) in all {
-        if members.get(&node).is_none_or(|known| supersedes(process(&member), process(known))) {
+        if members.get(&node).is_none_or(|known| supersedes(Process::of(&member), Process::of(known))) {
             members.insert(node, member);
         }
     }
@@ -325,6 +330,12 @@ fn newest(all: impl Iterator<Item = (NodeId, Arc<Member>)>) -> Members {
 pub(crate) struct Process {
     pub(crate) generation: u64,
     pub(crate) address: SocketAddr,
+}
+
+impl Process {
+    fn of(member: &Member) -> Self {
+        Self { generation: member.generation, address: member.address }
+    }
 }
 
 /// Returns whether a process is newer than another one of the same name. If both have one generation, the lower address

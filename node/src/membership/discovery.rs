@@ -16,6 +16,7 @@ mod kubernetes {
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -25,7 +26,7 @@ use std::{
 use futures_util::future::join_all;
 use tokio::{
     sync::watch,
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::{Instant, timeout},
 };
 use tracing::{info, warn};
@@ -130,7 +131,7 @@ impl Seeds {
         }
         let Some(file) = self.file.clone() else { return (names, problems) };
         let path = file.clone();
-        match disk::blocking(move || read(&path)).await.unwrap_or_else(|error| Err(error.to_string())) {
+        match disk::blocking(move || read(&path)).await.unwrap_or_else(|error| Err(error.into())) {
             Ok(text) => {
                 for (number, line) in (1..).zip(text.lines()) {
                     let seed = line.split('#').next().unwrap_or_default().trim();
@@ -155,18 +156,7 @@ impl Seeds {
 
     async fn look_up(&self, names: &BTreeSet<Seed>, mut problems: BTreeSet<String>) -> Findings {
         let hosts = names.iter().filter_map(|seed| if let Seed::Host(host) = seed { Some(host) } else { None });
-        let lookups = hosts.map(|name| async move {
-            // An address needs no resolver, not even a broken one.
-            if let Ok(address) = name.parse::<SocketAddr>() {
-                return (name, Ok(vec![address]));
-            }
-            let answer = match timeout(LOOKUP_LIMIT, lookup_host(name)).await {
-                Ok(Ok(addresses)) => Ok(addresses.collect()),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", LOOKUP_LIMIT.as_secs())),
-            };
-            (name, answer)
-        });
+        let lookups = hosts.map(|name| async move { (name, resolve(name).await) });
         let mut addresses = BTreeSet::new();
         for (name, answer) in join_all(lookups).await {
             match answer {
@@ -175,6 +165,20 @@ impl Seeds {
             }
         }
         Findings { addresses, problems }
+    }
+}
+
+/// Returns the addresses of a seed that is written `HOST:PORT`.
+async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    // An address needs no resolver, not even a broken one.
+    if let Ok(address) = name.parse() {
+        return Ok(vec![address]);
+    }
+    match timeout(LOOKUP_LIMIT, lookup_host(name)).await {
+        Ok(addresses) => Ok(addresses?.collect()),
+        Err(_) => {
+            Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {} s", LOOKUP_LIMIT.as_secs())))
+        }
     }
 }
 
@@ -196,15 +200,17 @@ impl Default for Services {
 impl Services {
     /// Watches the Services among the seeds, and no others.
     fn follow(&mut self, seeds: &BTreeSet<Seed>, own: &Arc<[SocketAddr]>) {
-        let named = |service: &Service| seeds.contains(&Seed::Service(service.clone()));
+        let named: BTreeSet<&Service> = seeds
+            .iter()
+            .filter_map(|seed| if let Seed::Service(service) = seed { Some(service) } else { None })
+            .collect();
         // A task that has ended has panicked, and is started again.
-        self.tasks.retain(|service, task| named(service) && task.try_join_next().is_none());
+        self.tasks.retain(|service, task| named.contains(service) && task.try_join_next().is_none());
         self.tell.send_if_modified(|found| {
-            found.retain(|service, _| named(service));
+            found.retain(|service, _| named.contains(service));
             false
         });
-        for seed in seeds {
-            let Seed::Service(service) = seed else { continue };
+        for service in named {
             self.tasks.entry(service.clone()).or_insert_with(|| {
                 let service = service.clone();
                 let own = Arc::clone(own);
@@ -212,10 +218,10 @@ impl Services {
                 let mut task = JoinSet::new();
                 task.spawn(async move {
                     let key = service.clone();
-                    let tell = |new: Findings| {
+                    kubernetes::watch(service, &own, |new: Findings| {
                         tell.send_if_modified(|found| found.insert(key.clone(), new.clone()).as_ref() != Some(&new));
-                    };
-                    kubernetes::watch(service, &own, tell).await;
+                    })
+                    .await;
                 });
                 task
             });
@@ -223,12 +229,23 @@ impl Services {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    let size = std::fs::metadata(path).map_err(|error| error.to_string())?.len();
+/// The reasons why the file of seeds can't be read.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("it has {0} bytes, and {FILE_MAX} are the most")]
+    TooLarge(u64),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+fn read(path: &Path) -> Result<String, ReadError> {
+    let size = std::fs::metadata(path)?.len();
     if size > FILE_MAX {
-        return Err(format!("it has {size} bytes, and {FILE_MAX} are the most"));
+        return Err(ReadError::TooLarge(size));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = std::fs::read_to_string(path)?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 

@@ -450,11 +450,10 @@ async fn introduce(
     interval: Duration,
 ) {
     loop {
-        let (own, company): (Option<SocketAddr>, BTreeSet<SocketAddr>) = {
-            let members = members.borrow();
-            let others = members.iter().filter(|(name, member)| **name != node && member.alive);
-            (members.get(&node).map(|own| own.address), others.map(|(_, member)| member.address).collect())
-        };
+        let known = Arc::clone(&members.borrow());
+        let own = known.get(&node).map(|own| own.address);
+        let others = known.iter().filter(|(name, member)| **name != node && member.alive);
+        let company: BTreeSet<SocketAddr> = others.map(|(_, member)| member.address).collect();
         let alone = company.is_empty();
         let strangers = {
             let seeds = seeds.borrow_and_update();
@@ -542,9 +541,8 @@ impl Run {
                 let own = own.borrow().clone();
                 core::encode(&own).map(|words| {
                     let state = chitchat.self_node_state();
-                    let said = |key: &str| words.iter().any(|(word, _)| word == key);
-                    let former: Vec<String> =
-                        state.key_values().map(|(key, _)| key).filter(|key| !said(key)).map(str::to_owned).collect();
+                    let mut former: Vec<String> = state.key_values().map(|(key, _)| key.to_owned()).collect();
+                    former.retain(|key| words.iter().all(|(word, _)| word != key));
                     for (key, value) in &words {
                         if with_load || key != keys::LOAD {
                             state.set(key, value);
@@ -575,15 +573,15 @@ impl Run {
         let now = Instant::now();
         let known = &mut self.known;
         let complaints = &mut self.complaints;
-        let (alive, own) = self
+        let alive: BTreeMap<ChitchatId, u64> = self
             .chitchat
             .with_chitchat(|chitchat| {
                 refresh(known, chitchat, |id, problem| complaints.add(now, id, &problem));
-                let heartbeat = |id: &ChitchatId| Some((id.clone(), chitchat.node_state(id)?.heartbeat().into()));
-                let alive: BTreeMap<ChitchatId, u64> = chitchat.live_nodes().filter_map(heartbeat).collect();
-                (alive, chitchat.self_chitchat_id().clone())
+                let live = chitchat.live_nodes();
+                live.filter_map(|id| Some((id.clone(), chitchat.node_state(id)?.heartbeat().into()))).collect()
             })
             .await;
+        let own = self.chitchat.chitchat_id().clone();
         let cluster = self.own.borrow().cluster.clone();
         self.judge_rivals(now, &own, &alive, &cluster);
         self.first_seen.retain(|id, _| self.known.contains_key(id));
@@ -601,7 +599,7 @@ impl Run {
         let all = self.known.iter().filter_map(|(id, known)| {
             // A copy must not hide the original from itself.
             let is_copy = id.node_id == own.node_id && *id != own && self.has_own_directory(known);
-            known.member.clone().filter(|_| !is_copy)
+            if is_copy { None } else { known.member.clone() }
         });
         let (members, strangers) = core::members(all, &cluster);
         for (node, member) in strangers {
@@ -631,16 +629,18 @@ impl Run {
 
     /// Looks for other processes of this node's name. `alive` has the heartbeat of each process that counts as alive.
     fn judge_rivals(&mut self, now: Instant, own: &ChitchatId, alive: &BTreeMap<ChitchatId, u64>, cluster: &str) {
-        let place = |id: &ChitchatId| core::Process { generation: id.generation_id, address: id.gossip_advertise_addr };
         // A node of another cluster may have any name. A node that has yet to join may belong to any cluster.
-        let of_this = |known: &KnownProcess| known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
-        let namesakes =
-            self.known.iter().filter(|(id, known)| id.node_id == own.node_id && *id != own && of_this(known));
-        let namesakes: Vec<_> = namesakes.map(|(id, _)| id).collect();
-        self.rivals.retain(|rival, _| namesakes.iter().any(|id| place(id) == *rival));
+        let mut namesakes = Vec::new();
+        for (id, known) in &self.known {
+            let is_of_cluster = known.member.as_ref().is_some_and(|(_, member)| member.cluster == cluster);
+            if is_of_cluster && id.node_id == own.node_id && id != own {
+                namesakes.push(id);
+            }
+        }
+        self.rivals.retain(|rival, _| namesakes.iter().any(|id| process(id) == *rival));
         for id in namesakes {
-            let newer = core::supersedes(place(id), place(own));
-            let core::Process { generation, address } = place(id);
+            let newer = core::supersedes(process(id), process(own));
+            let core::Process { generation, address } = process(id);
             // This process has the lock on its data directory, so another one with the same number runs on a copy. Or the
             // directory was taken to another machine, which the log notices.
             let copy = self.has_own_directory(&self.known[id]);
@@ -656,10 +656,10 @@ impl Run {
                 continue;
             }
             if !newer && !alive.contains_key(id) {
-                self.rivals.remove(&place(id));
+                self.rivals.remove(&process(id));
                 continue;
             }
-            let rival = self.rivals.entry(place(id)).or_insert(Rival::new(now, self.patience));
+            let rival = self.rivals.entry(process(id)).or_insert(Rival::new(now, self.patience));
             rival.hear(now, alive.get(id).copied().unwrap_or_default());
             // A newer process hides this one even if it has ended.
             let matters = if newer { rival.has_lasted(now) } else { rival.runs() };
@@ -683,6 +683,10 @@ impl Run {
             }
         }
     }
+}
+
+fn process(id: &ChitchatId) -> core::Process {
+    core::Process { generation: id.generation_id, address: id.gossip_advertise_addr }
 }
 
 /// Decodes processes that have changed, and forgets those that chitchat has forgotten.

@@ -78,8 +78,7 @@ impl IdentityFile {
     }
 
     fn fault(&self) -> Option<String> {
-        let hexadecimal = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-        if self.marker.len() != 32 || !self.marker.bytes().all(hexadecimal) {
+        if self.marker.len() != 32 || !self.marker.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Some(format!("`marker` is {:?}, not 32 hexadecimal digits", self.marker));
         }
         let good = (1..=u64::MAX >> 1).contains(&self.raft_id);
@@ -180,47 +179,48 @@ fn read_identity(path: &Path) -> Result<Option<IdentityFile>, IdentityError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", path)(error)),
     };
-    let damaged = |problem| IdentityError::Damaged { path: path.to_owned(), problem };
-    let written: IdentityFile = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
-    match written.fault() {
-        Some(problem) => Err(damaged(problem)),
-        None => Ok(Some(written)),
-    }
+    let problem = match serde_json::from_slice::<IdentityFile>(&text) {
+        Ok(written) => match written.fault() {
+            Some(problem) => problem,
+            None => return Ok(Some(written)),
+        },
+        Err(error) => error.to_string(),
+    };
+    Err(IdentityError::Damaged { path: path.to_owned(), problem })
 }
 
 fn read_generation(path: &Path, wall: Timestamp) -> Result<u64, IdentityError> {
-    let damaged = |problem| IdentityError::Generation { path: path.to_owned(), problem, wall: wall.0 };
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Err(damaged(format!("it is missing, and {IDENTITY} is there")));
+    let problem = match fs::read(path) {
+        Ok(text) => {
+            let text = String::from_utf8_lossy(&text);
+            // No clock wrote the highest number, since no generation could follow it.
+            if let Ok(generation) = text.trim().parse::<u64>()
+                && generation < u64::MAX
+            {
+                return Ok(generation);
+            }
+            let start: String = text.trim().chars().take(40).collect();
+            format!("{start:?} is not the number of a generation")
         }
+        Err(error) if error.kind() == ErrorKind::NotFound => format!("it is missing, and {IDENTITY} is there"),
         Err(error) => return Err(io_error("read", path)(error)),
     };
-    let text = String::from_utf8_lossy(&text);
-    // No clock wrote the highest number, since no generation could follow it.
-    match text.trim().parse::<u64>() {
-        Ok(generation) if generation < u64::MAX => Ok(generation),
-        Ok(_) | Err(_) => {
-            let start: String = text.trim().chars().take(40).collect();
-            Err(damaged(format!("{start:?} is not the number of a generation")))
-        }
-    }
+    Err(IdentityError::Generation { path: path.to_owned(), problem, wall: wall.0 })
 }
 
 /// Replaces a file. A crash leaves the old file or the new one. Once this function has returned, the new one stays.
 pub(crate) fn write(dir: &Path, name: &str, content: &[u8]) -> Result<(), IdentityError> {
-    let path = dir.join(name);
+    replace(dir, name, content).map_err(io_error("write", &dir.join(name)))
+}
+
+fn replace(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
-    let replace = || {
-        let mut file = open_own(&temporary, true)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        // The rename changes the directory, which has to reach the disk, too.
-        File::open(dir)?.sync_all()
-    };
-    replace().map_err(io_error("write", &path))
+    let mut file = open_own(&temporary, true)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(&temporary, dir.join(name))?;
+    // The rename changes the directory, which has to reach the disk, too.
+    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -25,12 +25,13 @@ async fn look_up(name: &str) -> io::Result<BTreeSet<SocketAddr>> {
 /// Returns the address that `name` stands for: `HOST:PORT`, as a seed is written. Waits until the name is known. If the
 /// name has several addresses, prefers one that other machines may reach, and of the kind that the node listens on.
 pub(crate) async fn resolve(name: &str, listen: SocketAddr) -> SocketAddr {
-    let rank = |address: &SocketAddr| (address.ip().is_loopback(), address.is_ipv4() != listen.is_ipv4(), *address);
     let mut reported = None;
     loop {
         let problem = match look_up(name).await {
             Ok(found) => {
-                let first = found.iter().min_by_key(|address| rank(address)).copied();
+                let first = found.into_iter().min_by_key(|address| {
+                    (address.ip().is_loopback(), address.is_ipv4() != listen.is_ipv4(), *address)
+                });
                 if let Some(address) = first {
                     return address;
                 }

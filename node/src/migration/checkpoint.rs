@@ -171,7 +171,9 @@ impl Checkpoints {
     pub(crate) async fn recover(&self, recovery: &Recovery) -> Result<Option<String>, BoxError> {
         let mut source = recovery.shard.clone();
         let mut names = self.list(&source).await?;
-        while let Some(parent) = source.parent().filter(|_| names.is_empty()) {
+        while names.is_empty()
+            && let Some(parent) = source.parent()
+        {
             names = self.list(&parent).await?;
             source = parent;
         }
@@ -238,20 +240,26 @@ impl Checkpoints {
 
     /// Returns another cluster that has checkpoints of a shard's module in this store. The store is searched once.
     async fn other_cluster(&self, shard: &ModuleName) -> Option<&str> {
-        let search = async || {
-            // The node may have the right to list only its own cluster's folder.
-            let files = self.bounded("a list of the store", self.shelf.list(None, SEARCHED)).await.unwrap_or_default();
-            let own = self.cluster.borrow().clone();
-            let folders = files.iter().filter_map(|(folder, file)| {
-                let (cluster, module) = folder.split_once('/')?;
-                Name::parse(file).filter(|_| cluster != own)?;
-                Some((module.to_owned(), cluster.to_owned()))
-            });
-            folders.collect()
-        };
-        let mut foreign = self.foreign.get_or_init(search).await.iter();
+        let mut foreign = self.foreign.get_or_init(|| self.list_foreign()).await.iter();
         let found = foreign.find(|(folder, _)| folder.split('.').next() == Some(shard.module()));
         found.map(|(_, cluster)| cluster.as_str())
+    }
+
+    /// Returns the folders of modules that other clusters have in the store, each with one of these clusters.
+    async fn list_foreign(&self) -> BTreeMap<String, String> {
+        // The node may have the right to list only its own cluster's folder.
+        let files = self.bounded("a list of the store", self.shelf.list(None, SEARCHED)).await.unwrap_or_default();
+        let own = self.cluster.borrow().clone();
+        let mut folders = BTreeMap::new();
+        for (folder, file) in &files {
+            if let Some((cluster, module)) = folder.split_once('/')
+                && cluster != own
+                && Name::parse(file).is_some()
+            {
+                folders.insert(module.to_owned(), cluster.to_owned());
+            }
+        }
+        folders
     }
 }
 

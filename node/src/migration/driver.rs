@@ -419,8 +419,14 @@ impl Driver {
 
     fn ready_event(&mut self) -> Option<MoveEvent> {
         while self.retiring.try_join_next().is_some() {}
-        let event = self.jobs.try_join_next().map(|job| self.done(job)).or_else(|| self.events.1.try_recv().ok());
-        event.or_else(|| self.installed.1.try_recv().ok().map(|installed| self.asks(installed)))
+        if let Some(job) = self.jobs.try_join_next() {
+            return Some(self.done(job));
+        }
+        if let Ok(event) = self.events.1.try_recv() {
+            return Some(event);
+        }
+        let request = self.installed.1.try_recv().ok()?;
+        Some(self.asks(request))
     }
 
     /// Notes that a target asks for the release.
@@ -651,12 +657,14 @@ impl Driver {
     /// Runs a job for an instance, until the instance ends or something else is decided.
     fn work(&mut self, module: ModuleName, id: InstanceId, work: impl Future<Output = MoveEvent> + Send + 'static) {
         let work = self.jobs.spawn(async move {
-            let panicked = |panic: Box<dyn Any + Send>| {
-                let error = format!("it panicked: {}", panic_text(&*panic));
-                tracing::error!(%module, error, "a job for a module panicked");
-                MoveEvent::Failed { module, id, error }
-            };
-            JobResult::With(AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(panicked))
+            match AssertUnwindSafe(work).catch_unwind().await {
+                Ok(event) => JobResult::With(event),
+                Err(panic) => {
+                    let error = format!("it panicked: {}", panic_text(&*panic));
+                    tracing::error!(%module, error, "a job for a module panicked");
+                    JobResult::With(MoveEvent::Failed { module, id, error })
+                }
+            }
         });
         let doing = self.doing.entry(id).or_default();
         doing.retain(|work| !work.is_finished());
@@ -689,7 +697,7 @@ impl Driver {
                 hosted.state = Stage::Starting;
             }
             hosted.bytes = self.filled.get(module).copied().unwrap_or_default();
-            hosted.inside = self.inside.get(module).copied().filter(|_| hosted.state == Stage::Draining);
+            hosted.inside = if hosted.state == Stage::Draining { self.inside.get(module).copied() } else { None };
         }
         if *self.hosting.borrow() == hosting {
             return;
@@ -704,20 +712,22 @@ impl Driver {
     fn gossiped(&self, mut hosting: BTreeMap<ModuleName, InstanceReport>) -> BTreeMap<ModuleName, InstanceReport> {
         let mut shards = 0..GOSSIPED;
         let mut owners = 0..GOSSIPED;
-        let is_owner = |module: &ModuleName| {
-            let opened = self.core.instance_of(module).and_then(|(id, _)| self.instances.get(&id)?.opened);
-            opened.is_some_and(|opened| opened.term.is_some())
-        };
         hosting.retain(|module, hosted| {
             let is_news =
                 hosted.error.is_some() || hosted.inside.is_some() || (hosted.state == Stage::Ready && hosted.bytes > 0);
             match hosted.state {
                 _ if module.is_shard() => is_news && shards.next().is_some(),
-                Stage::Serving if is_owner(module) => owners.next().is_some(),
+                Stage::Serving if self.is_owner(module) => owners.next().is_some(),
                 _ => true,
             }
         });
         hosting
+    }
+
+    /// Returns whether this node serves a module under its lease.
+    fn is_owner(&self, module: &ModuleName) -> bool {
+        let opened = self.core.instance_of(module).and_then(|(id, _)| self.instances.get(&id)?.opened);
+        opened.is_some_and(|opened| opened.term.is_some())
     }
 
     /// Ends every instance. Returns how many tasks had to be dropped.
@@ -733,8 +743,11 @@ impl Driver {
             instance.down = None;
             instance.running.gate.close();
             let child_since = self.core.child_since(&module, &state);
-            let has_served = instance.checkpoints.take().map(|(writer, _task)| writer);
-            let writer = has_served.or_else(|| child_since.and_then(|_| self.checkpoint_writer(&instance)));
+            let writer = match instance.checkpoints.take().map(|(writer, _task)| writer) {
+                // A new shard has a state to save even before it has served.
+                None if child_since.is_some() => self.checkpoint_writer(&instance),
+                writer => writer,
+            };
             ends.spawn(async move {
                 let left = instance.running.stop(grace).await;
                 // No other node has this state. With a last checkpoint, the next start loses nothing.

@@ -107,6 +107,11 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
+    /// Returns whether a request names this move and its target.
+    fn matches(&self, begin: &TransferBegin) -> bool {
+        self.move_id == begin.r#move && self.to.node.as_str() == begin.node && self.to.generation == begin.generation
+    }
+
     /// Returns the module's hooks, if it has a state that travels.
     pub(crate) fn hooks(&self) -> Option<&Arc<dyn Hooks>> {
         self.state.as_ref().and_then(|(held, _)| held.as_ref()).map(|held| &held.hooks)
@@ -144,13 +149,11 @@ impl Offers {
     /// Returns the offer of a move. Waits for a while, since this node may have yet to hear of the move.
     async fn find(&self, begin: &TransferBegin) -> Result<Arc<Offer>, Status> {
         let mut offers = self.moving.subscribe();
-        let to = |offer: &Offer| offer.to.node.as_str() == begin.node && offer.to.generation == begin.generation;
-        let offered = |offers: &BTreeMap<ModuleName, Arc<Offer>>| {
-            let offer = offers.get(begin.module.as_str())?;
-            (offer.move_id == begin.r#move && to(offer)).then(|| Arc::clone(offer))
+        let wait = async {
+            let all =
+                offers.wait_for(|all| all.get(begin.module.as_str()).is_some_and(|offer| offer.matches(begin))).await;
+            all.ok()?.get(begin.module.as_str()).cloned()
         };
-        let wait =
-            async { offers.wait_for(|offers| offered(offers).is_some()).await.ok().and_then(|all| offered(&all)) };
         match timeout(SILENCE, wait).await {
             Ok(Some(offer)) => Ok(offer),
             _ => {
@@ -344,7 +347,7 @@ impl Offer {
             }
             None => false,
         };
-        if let Some(hooks) = hooks.filter(|_| tracks) {
+        if tracks && let Some(hooks) = hooks {
             out.section(Section::Base, hooks, self.limit).await?;
         }
         out.step(Step::Copied(Copied {})).await?;
@@ -434,6 +437,12 @@ pub(crate) enum ReceiveError {
     Refused(String),
 }
 
+impl ReceiveError {
+    fn refused(reason: &str) -> Self {
+        Self::Refused(reason.to_owned())
+    }
+}
+
 impl From<Status> for ReceiveError {
     fn from(status: Status) -> Self {
         if is_move_over(&status) { Self::Over } else { Self::Lost(status.message().to_owned()) }
@@ -446,11 +455,8 @@ pub(super) async fn connect(
     node: &NodeId,
     address: SocketAddr,
 ) -> Result<HandoffClient<Channel>, Status> {
-    let unreachable = |error: &tonic::transport::Error| {
-        let error = with_causes(error);
-        Status::unavailable(format!("node `{node}` at {address} can't be reached: {error}"))
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| unreachable(&error))?;
+    let endpoint =
+        Endpoint::from_shared(format!("http://{address}")).map_err(|error| unreachable(node, address, &error))?;
     let endpoint = endpoint
         .connect_timeout(SILENCE)
         .initial_stream_window_size(WINDOW)
@@ -459,8 +465,13 @@ pub(super) async fn connect(
         .http2_keep_alive_interval(Duration::from_secs(1))
         .keep_alive_timeout(Duration::from_secs(4));
     let connector = trust.connector(address, Some(node.clone()));
-    let channel = endpoint.connect_with_connector(connector).await.map_err(|error| unreachable(&error))?;
+    let channel =
+        endpoint.connect_with_connector(connector).await.map_err(|error| unreachable(node, address, &error))?;
     Ok(HandoffClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
+}
+
+fn unreachable(node: &NodeId, address: SocketAddr, error: &tonic::transport::Error) -> Status {
+    Status::unavailable(format!("node `{node}` at {address} can't be reached: {}", with_causes(error)))
 }
 
 /// The target's end of a transfer.
@@ -516,8 +527,12 @@ impl StateReceiver {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        let late = || Status::deadline_exceeded(format!("node `{}` did not confirm the release in time", self.from));
-        timeout(SILENCE, asking).await.unwrap_or_else(|_| Err(late()))
+        match timeout(SILENCE, asking).await {
+            Ok(result) => result,
+            Err(_) => {
+                Err(Status::deadline_exceeded(format!("node `{}` did not confirm the release in time", self.from)))
+            }
+        }
     }
 
     fn begin(&self, installed: &str) -> TransferRequest {
@@ -591,17 +606,14 @@ impl StateReceiver {
         checksum: &mut Checksum,
     ) -> Result<u64, ReceiveError> {
         let (to, mut reader) = SnapshotReader::new();
-        let hooks = self.state.as_ref().map(|held| Arc::clone(&held.hooks));
-        let refused = |why: &str| ReceiveError::Refused(why.to_owned());
-        let stateless = || refused("the module has no state in this node's program");
         let mut reading = JoinSet::new();
         match section {
             Section::Base | Section::State => {
-                let hooks = hooks.ok_or_else(stateless)?;
+                let hooks = self.hooks()?;
                 reading.spawn(async move { hooks.restore(&mut reader).await }.boxed())
             }
             Section::Changes => {
-                let hooks = hooks.ok_or_else(stateless)?;
+                let hooks = self.hooks()?;
                 reading.spawn(async move { hooks.apply(&mut reader).await }.boxed())
             }
             Section::Replies => {
@@ -609,7 +621,7 @@ impl StateReceiver {
                 reading.spawn(async move { Ok(replies.decode(&reader.rest().await?)?) }.boxed())
             }
             Section::Unspecified | Section::Sample => {
-                return Err(refused("the source sent a section that this node does not know"));
+                return Err(ReceiveError::refused("the source sent a section that this node does not know"));
             }
         };
         let mut bytes = 0;
@@ -618,12 +630,12 @@ impl StateReceiver {
                 Step::Chunk(chunk) => {
                     bytes += chunk.len() as u64;
                     if self.progress.fetch_add(chunk.len() as u64, Ordering::Relaxed) > self.limit {
-                        return Err(refused(&format!("the state has more than {} bytes", self.limit)));
+                        return Err(ReceiveError::Refused(format!("the state has more than {} bytes", self.limit)));
                     }
                     checksum.add(&chunk);
                     // If the module has failed, its own error is returned below.
                     if to.send(Ok(chunk)).await.is_err() {
-                        break Err(refused("the module does not read its state to the end"));
+                        break Err(ReceiveError::refused("the module does not read its state to the end"));
                     }
                 }
                 Step::End(SectionEnd {}) => break Ok(bytes),
@@ -634,7 +646,14 @@ impl StateReceiver {
         match reading.join_next().await {
             Some(Ok(Ok(()))) => fed,
             Some(Ok(Err(error))) => Err(ReceiveError::Refused(with_causes(&*error))),
-            _ => Err(refused("it panicked while it read its state")),
+            _ => Err(ReceiveError::refused("it panicked while it read its state")),
+        }
+    }
+
+    fn hooks(&self) -> Result<Arc<dyn Hooks>, ReceiveError> {
+        match &self.state {
+            Some(state) => Ok(Arc::clone(&state.hooks)),
+            None => Err(ReceiveError::refused("the module has no state in this node's program")),
         }
     }
 

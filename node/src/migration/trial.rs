@@ -32,6 +32,7 @@ use tonic::{Status, Streaming, transport::Channel};
 
 use super::{Deps, Runnable, error::has_no_state, transfer::connect};
 use crate::{
+    BoxError,
     consensus::Log,
     machine::clock,
     membership::Members,
@@ -86,6 +87,32 @@ enum Verdict {
     Unreadable,
 }
 
+/// A sample that this node could not read. The cause comes last, since it may be longer than what `outpost status` shows.
+#[derive(Debug, thiserror::Error)]
+#[error("on {node} (to go ahead: `cluster.allow_incompatible = [{allowed_by}]`): {cause}")]
+struct TrialError {
+    node: NodeId,
+    allowed_by: Override,
+    cause: SampleError,
+}
+
+/// The reasons why a sample can't be read.
+#[derive(Debug, thiserror::Error)]
+enum SampleError {
+    #[error("that node gives no sample: {}", .0.message())]
+    Unavailable(#[from] Status),
+    #[error("that takes more than {} (cluster.move_timeout)", humantime::format_duration(*.0))]
+    Timeout(Duration),
+    #[error("it has more than {0} bytes (cluster.max_state_size)")]
+    TooLarge(u64),
+    #[error("its sample has ended in the middle")]
+    Truncated,
+    #[error("{}", with_causes(.0.as_ref()))]
+    Restore(BoxError),
+    #[error("the module panicked while it made its state")]
+    Panicked,
+}
+
 impl Subject {
     /// Ends the report that the state can't be read.
     fn clear(&self) {
@@ -95,17 +122,19 @@ impl Subject {
 
 impl Trial {
     pub(crate) fn new(deps: &Deps, modules: &BTreeMap<ModuleName, Runnable>, limit: Duration) -> Self {
-        let subject = |runnable: &Runnable| {
-            let make_state = runnable.state.clone().filter(|_| runnable.class.travels())?;
-            Some(Subject { supervisor: Arc::clone(&runnable.supervisor), make_state })
-        };
+        let mut subjects = Vec::new();
+        for runnable in modules.values().filter(|runnable| runnable.class.travels()) {
+            if let Some(make_state) = runnable.state.clone() {
+                subjects.push(Subject { supervisor: Arc::clone(&runnable.supervisor), make_state });
+            }
+        }
         Self {
             me: deps.me.clone(),
             log: deps.log.clone(),
             trust: deps.trust.clone(),
             state: deps.log.state(),
             members: deps.membership.members(),
-            subjects: modules.values().filter_map(subject).collect(),
+            subjects,
             max_state: deps.max_state,
             limit,
         }
@@ -184,7 +213,12 @@ impl Trial {
 
     /// Reads a sample of a shard, unless this node's own program serves it, or an override skips it. Returns `false` if
     /// there is no owner to ask.
-    async fn try_shard(&self, subject: &Subject, shard: &ModuleName, progress: &mut Progress) -> Result<bool, String> {
+    async fn try_shard(
+        &self,
+        subject: &Subject,
+        shard: &ModuleName,
+        progress: &mut Progress,
+    ) -> Result<bool, TrialError> {
         let state = Arc::clone(&self.state.borrow());
         let Some(owner) = state.assignments.get(shard).filter(|it| it.is_settled()).and_then(|it| it.last_owner())
         else {
@@ -203,7 +237,7 @@ impl Trial {
         let sample = async {
             let mut client = match progress.clients.get(node) {
                 Some(client) => client.clone(),
-                None => connect(&self.trust, node, member.address).await.map_err(no_sample)?,
+                None => connect(&self.trust, node, member.address).await?,
             };
             progress.clients.insert(node.clone(), client.clone());
             let request = SampleRequest {
@@ -217,18 +251,15 @@ impl Trial {
                 Err(status) if has_no_state(&status) => {
                     Ok(self.state.borrow().assignments.get(shard) == state.assignments.get(shard))
                 }
-                Err(status) => Err(no_sample(status)),
+                Err(status) => Err(status.into()),
             }
         };
-        let late = || format!("that takes more than {} (cluster.move_timeout)", humantime::format_duration(self.limit));
-        let tried = timeout(self.limit, sample).await.unwrap_or_else(|_| Err(late()));
-        // The error comes last, since it may be longer than what `outpost status` shows.
-        tried
-            .map_err(|error| format!("on {node} (to go ahead: `cluster.allow_incompatible = [{allowed_by}]`): {error}"))
+        let tried = timeout(self.limit, sample).await.unwrap_or(Err(SampleError::Timeout(self.limit)));
+        tried.map_err(|cause| TrialError { node: node.clone(), allowed_by, cause })
     }
 
     /// Lets an empty state read a sample.
-    async fn read(&self, make_state: StateMaker, mut sample: Streaming<TransferResponse>) -> Result<(), String> {
+    async fn read(&self, make_state: StateMaker, mut sample: Streaming<TransferResponse>) -> Result<(), SampleError> {
         let (to, mut reader) = SnapshotReader::new();
         reader.is_sample = true;
         // The task ends with this future.
@@ -236,12 +267,12 @@ impl Trial {
         reading.spawn(async move { make_state.make().hooks.restore(&mut reader).await }.boxed());
         let mut bytes = 0;
         loop {
-            match sample.message().await.map_err(no_sample)?.and_then(|response| response.step) {
+            match sample.message().await?.and_then(|response| response.step) {
                 Some(Step::Begin(_)) => {}
                 Some(Step::Chunk(chunk)) => {
                     bytes += chunk.len() as u64;
                     if bytes > self.max_state {
-                        return Err(format!("it has more than {} bytes (cluster.max_state_size)", self.max_state));
+                        return Err(SampleError::TooLarge(self.max_state));
                     }
                     // The module has failed, and its error is returned below.
                     if to.send(Ok(chunk)).await.is_err() {
@@ -249,20 +280,15 @@ impl Trial {
                     }
                 }
                 Some(Step::End(_)) => break,
-                _ => return Err("its sample has ended in the middle".to_owned()),
+                _ => return Err(SampleError::Truncated),
             }
         }
         drop(to);
         match reading.join_next().await {
-            Some(Ok(read)) => read.map_err(|error| with_causes(&*error)),
-            _ => Err("the module panicked while it made its state".to_owned()),
+            Some(Ok(read)) => read.map_err(SampleError::Restore),
+            _ => Err(SampleError::Panicked),
         }
     }
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "as `map_err` wants it")]
-fn no_sample(status: Status) -> String {
-    format!("that node gives no sample: {}", status.message())
 }
 
 /// Returns the shards of a module, or the module itself. Returns none if no other program has the module, or if the node's

@@ -24,7 +24,7 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared};
+use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared, tasks::TaskError};
 use crate::{
     BoxError, call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, machine::ClusterClock,
     supervision::Supervisor,
@@ -170,11 +170,10 @@ impl Context {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<BoxError>,
     {
-        let hook = move |epoch| -> Work {
+        self.ownership.0.hooks.lock().push(Arc::new(move |epoch| {
             let run = hook(epoch);
-            Box::pin(async move { run.await.map_err(Into::into) })
-        };
-        self.ownership.0.hooks.lock().push(Arc::new(hook));
+            async move { run.await.map_err(Into::into) }.boxed()
+        }));
     }
 
     /// Returns the hashes of the keys that this instance owns. A module that is not split owns all.
@@ -220,7 +219,7 @@ impl Context {
         let task = callable(task);
         self.tasks.supervise(name, restart, move || {
             let task = task.clone();
-            Box::pin(async move { task().await.map_err(|error| with_causes(&*error)) })
+            Box::pin(async move { task().await.map_err(|error| TaskError::Failed { message: with_causes(&*error) }) })
         });
     }
 
@@ -234,27 +233,7 @@ impl Context {
     {
         let tasks = self.tasks.clone();
         let check = callable(check);
-        self.supervise("health", Restart::Always, move || {
-            let tasks = tasks.clone();
-            let check = check.clone();
-            let mut failed = 0;
-            async move {
-                loop {
-                    sleep(pause).await;
-                    let checked = timeout(pause, check())
-                        .await
-                        .unwrap_or_else(|_| Err(format!("no answer within {pause:?}").into()));
-                    failed = if checked.is_ok() { 0 } else { FAILED_CHECKS.min(failed + 1) };
-                    match checked {
-                        Ok(()) => tasks.healthy(),
-                        Err(error) if failed == FAILED_CHECKS => {
-                            tasks.unhealthy(format!("{failed} health checks have failed: {}", with_causes(&*error)));
-                        }
-                        Err(_) => {}
-                    }
-                }
-            }
-        });
+        self.supervise("health", Restart::Always, move || check_health(tasks.clone(), pause, check.clone()));
     }
 
     /// Runs `work` in a span of this name. The span begins a trace, unless the current call has one. The calls and the
@@ -314,6 +293,27 @@ impl Context {
     }
 }
 
+/// Runs a module's health check after each pause, and reports the results. Never returns.
+async fn check_health<F>(tasks: Tasks, pause: Duration, check: impl Fn() -> F) -> Result<(), BoxError>
+where
+    F: Future<Output = Result<(), BoxError>>,
+{
+    let mut failed = 0;
+    loop {
+        sleep(pause).await;
+        let checked =
+            timeout(pause, check()).await.unwrap_or_else(|_| Err(format!("no answer within {pause:?}").into()));
+        failed = if checked.is_ok() { 0 } else { FAILED_CHECKS.min(failed + 1) };
+        match checked {
+            Ok(()) => tasks.healthy(),
+            Err(error) if failed == FAILED_CHECKS => {
+                tasks.unhealthy(format!("{failed} health checks have failed: {}", with_causes(&*error)));
+            }
+            Err(_) => {}
+        }
+    }
+}
+
 /// Lets each run of a task call the same function, even after the function has panicked.
 pub(crate) fn callable<T>(function: impl FnMut() -> T + Send) -> impl Fn() -> T + Clone + Send {
     let function = Arc::new(Mutex::new(function));
@@ -370,8 +370,10 @@ impl Default for Ownership {
 
 impl Ownership {
     pub(crate) fn new(module: &ModuleName, proposer: Option<Proposer>, state: watch::Receiver<Arc<State>>) -> Self {
-        let holder = |Proposer { me, .. }: &Proposer| format!("{}@{}", me.node, me.generation);
-        let holder = proposer.as_ref().map_or("detached".to_owned(), holder);
+        let holder = match &proposer {
+            Some(Proposer { me, .. }) => format!("{}@{}", me.node, me.generation),
+            None => "detached".to_owned(),
+        };
         let claim = Mutex::new(state.borrow().claim(module));
         Self(Arc::new(OwnershipState {
             module: module.clone(),

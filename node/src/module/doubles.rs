@@ -11,8 +11,11 @@ use crate::BoxError;
 impl Module {
     /// Lets each instance share these servers, which then need no state to move. The module's settings stay valid.
     pub(crate) fn fake(&mut self, servers: impl ServiceSet + Clone + Sync) {
-        let shared = move || future::ok::<_, BoxError>(servers.clone());
-        self.factory = ErasedFactory::new(shared, self.factory.config, ServiceSet::into_built);
+        self.factory = ErasedFactory::new(
+            move || future::ok::<_, BoxError>(servers.clone()),
+            self.factory.config,
+            ServiceSet::into_built,
+        );
         self.resources.clear();
         self.state = Some(StateClass::None);
         self.states.clear();
@@ -23,7 +26,7 @@ impl Module {
         }
     }
 
-    /// Makes the module's services take no direct calls.
+    /// Disables direct calls to the module's services, so that every call is encoded.
     pub(crate) fn encode_all_calls(&mut self) {
         let build = Arc::clone(&self.factory.build);
         self.factory.build = Arc::new(move |supply| build(supply).map_ok(without_direct_calls).boxed());

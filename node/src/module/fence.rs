@@ -164,9 +164,11 @@ impl Fence {
     /// The owner may not write. Roll the transaction back, and let the call fail.
     pub fn check(&self, stored: Option<&str>) -> Result<(), FenceError> {
         let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
+        let Some(tasks) = &self.tasks else { return checked };
         // An owner without a lease is refused as a matter of course. So is an instance that a restart has replaced.
-        let is_owner = |tasks: &&Tasks| tasks.gate().may_answer().is_ok() && tasks.replacement().is_none();
-        let Some(tasks) = self.tasks.as_ref().filter(is_owner) else { return checked };
+        if tasks.gate().may_answer().is_err() || tasks.replacement().is_some() {
+            return checked;
+        }
         match &checked {
             Ok(()) => tasks.supervisor().problem_ends(Problem::Fence, &self.shard),
             Err(fenced) => {

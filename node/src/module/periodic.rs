@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use outpost_proto::id::Timestamp;
 use tokio::time::timeout;
 use twox_hash::XxHash3_64;
 
@@ -55,7 +56,7 @@ impl Context {
                         biased;
                         () = context.draining() => return Ok(()),
                         // The limit is for a clock that goes back.
-                        _ = timeout(period, context.clock.reaches(times.next_ms)) => {}
+                        _ = timeout(period, context.clock.reaches(Timestamp(times.next_ms))) => {}
                     }
                     times.last_ms = context.clock.now().0;
                     context.trace(name, work()).await;

@@ -105,12 +105,28 @@ pub(crate) struct NodeFunction {
 
 debug_fields!(NodeFunction { name });
 
+/// A failure of a [`NodeFunction`].
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FunctionError {
+    /// The function returned an error. The message includes its causes.
+    #[error("{message}")]
+    Failed { message: String },
+    #[error("it panicked: {message}")]
+    Panicked { message: String },
+    #[error("it took longer than {limit:?} (`node.start_timeout`)")]
+    TimedOut { limit: Duration },
+}
+
 impl NodeFunction {
     pub(crate) fn new<F: Factory<P, NodeSupply, Output: Sync>, P>(name: &str, function: F) -> Self {
         let mut needs = Needs::default();
         F::declare(&mut needs);
-        let run = Box::new(move |supply| function.build(supply).map_ok(|built| Arc::new(built) as AnyResource).boxed());
-        Self { name: name.to_owned(), output: (TypeId::of::<F::Output>(), type_name::<F::Output>()), needs, run }
+        Self {
+            name: name.to_owned(),
+            output: (TypeId::of::<F::Output>(), type_name::<F::Output>()),
+            needs,
+            run: Box::new(move |supply| function.build(supply).map_ok(|built| Arc::new(built) as AnyResource).boxed()),
+        }
     }
 
     /// Lets the function return a value that exists. Its settings are then neither needed nor refused.
@@ -120,11 +136,15 @@ impl NodeFunction {
         self.run = Box::new(move |_| std::future::ready(Ok(Arc::clone(&value))).boxed());
     }
 
-    /// Runs the function. The error is a text for people.
-    pub(crate) async fn run(&self, supply: NodeSupply) -> Result<AnyResource, String> {
-        let run = async { (self.run)(supply).await.map_err(|error| with_causes(&*error)) };
-        let panicked = |panic: Box<dyn Any + Send>| Err(format!("it panicked: {}", panic_text(&*panic)));
-        AssertUnwindSafe(run).catch_unwind().await.unwrap_or_else(panicked)
+    /// Runs the function, and catches its panic.
+    pub(crate) async fn run(&self, supply: NodeSupply) -> Result<AnyResource, FunctionError> {
+        // Formatting the error runs the program's code too, so it happens inside `catch_unwind`.
+        let run =
+            async { (self.run)(supply).await.map_err(|error| FunctionError::Failed { message: with_causes(&*error) }) };
+        match AssertUnwindSafe(run).catch_unwind().await {
+            Ok(result) => result,
+            Err(panic) => Err(FunctionError::Panicked { message: panic_text(&*panic) }),
+        }
     }
 }
 
@@ -146,9 +166,10 @@ pub(crate) async fn build_resources(
             metrics: metrics.clone(),
             arguments: Vec::new(),
         };
-        let late = |_| Err(format!("it took longer than {limit:?} (`node.start_timeout`)"));
-        let built = timeout(limit, provider.run(supply)).await.unwrap_or_else(late);
-        resources.add(built.map_err(|error| StartError::Resource { name: provider.name.clone(), error })?);
+        match timeout(limit, provider.run(supply)).await.unwrap_or(Err(FunctionError::TimedOut { limit })) {
+            Ok(resource) => resources.add(resource),
+            Err(error) => return Err(StartError::Resource { name: provider.name.clone(), error: error.to_string() }),
+        }
     }
     Ok(resources)
 }

@@ -16,6 +16,36 @@ pub(super) enum Exposure {
     Methods(Vec<String>),
 }
 
+impl Exposure {
+    /// Returns the name of the registration's method that declares public methods in this way.
+    pub(super) fn declaration(&self) -> &'static str {
+        match self {
+            Self::Private | Self::Public => "public",
+            Self::Methods(_) => "public_methods",
+        }
+    }
+}
+
+/// An invalid declaration of public methods.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExposureError {
+    #[error("`{method}` subscribes to `{event}`; {LIST_METHODS}")]
+    HasSubscriber { method: String, event: String },
+    #[error("the module has entities, and clients could call the methods of their reminders; {LIST_METHODS}")]
+    HasEntities,
+    #[error("a web module is always public; restrict its routes with a layer in its router")]
+    WebModule,
+    #[error("`{name}` is internal, retired or a subscriber, so it can't be public")]
+    InternalMethod { name: String },
+    #[error("the module has no method `{name}`; its methods are {}", list(.known))]
+    UnknownMethod { name: String, known: Vec<String> },
+    #[error("`{name}` is ambiguous; write one of {}", list(.matches))]
+    AmbiguousMethod { name: String, matches: Vec<String> },
+}
+
+const LIST_METHODS: &str =
+    "replace `.public()` with `.public_methods([..])`, and list the methods that are meant for clients";
+
 impl Module {
     /// Lets clients call the module, over gRPC, gRPC-Web and JSON. Without this or [`public_methods`](Module::public_methods), only
     /// other modules, the program itself and operators can call it.
@@ -64,19 +94,13 @@ impl Module {
         self.resolve_exposure().unwrap_or_default()
     }
 
-    /// Returns the methods that clients may call, or the invalid declaration and its problem.
-    pub(super) fn resolve_exposure(&self) -> Result<PublicMethods, (&'static str, String)> {
+    /// Returns the methods that clients may call.
+    pub(super) fn resolve_exposure(&self) -> Result<PublicMethods, ExposureError> {
         let mut public = PublicMethods::default();
         match &self.exposure {
             Exposure::Private => {}
             Exposure::Public => {
-                if let Some(reason) = self.why_the_node_calls_it() {
-                    let problem = format!(
-                        "{reason}; replace `.public()` with `.public_methods([..])`, and list the methods that are meant for \
-                         clients"
-                    );
-                    return Err(("public", problem));
-                }
+                self.check_all_may_be_public()?;
                 for service in &self.services {
                     let Some(methods) = self.methods_of(service) else {
                         public.add_service(service);
@@ -91,42 +115,39 @@ impl Module {
             }
             Exposure::Methods(names) => {
                 for name in names {
-                    public.add(self.resolve_method(name).map_err(|problem| ("public_methods", problem))?);
+                    public.add(self.resolve_method(name)?);
                 }
             }
         }
         Ok(public)
     }
 
-    /// Returns why some methods of the module may be meant for the node alone.
+    /// Fails if some methods of the module may be meant for the node alone.
     ///
     /// Any method of an entity can become the target of a reminder, and a subscriber can lose its option in a later version.
     /// Neither change touches the registration, so only a list keeps such a method private.
-    fn why_the_node_calls_it(&self) -> Option<String> {
+    fn check_all_may_be_public(&self) -> Result<(), ExposureError> {
         // The routes of a web module are not methods, so no reminder or event can reach them.
         if self.mount.is_some() {
-            return None;
+            return Ok(());
         }
         for service in &self.services {
             let Some(descriptors) = self.descriptors_of(service) else { continue };
             if let Some((event, path)) = subscriptions(descriptors, service).unwrap_or_default().first() {
-                return Some(format!("`{}` subscribes to `{event}`", path.trim_start_matches('/')));
+                let method = path.trim_start_matches('/').to_owned();
+                return Err(ExposureError::HasSubscriber { method, event: event.clone() });
             }
         }
-        for state in &self.states {
-            if state.parameter == StateParameter::Entities {
-                return Some(
-                    "the module has entities, and clients could call the methods of their reminders".to_owned(),
-                );
-            }
+        if self.states.iter().any(|state| state.parameter == StateParameter::Entities) {
+            return Err(ExposureError::HasEntities);
         }
-        None
+        Ok(())
     }
 
     /// Returns the path of the one method that `name` refers to.
-    fn resolve_method(&self, name: &str) -> Result<String, String> {
+    fn resolve_method(&self, name: &str) -> Result<String, ExposureError> {
         if self.mount.is_some() {
-            return Err("a web module is always public; restrict its routes with a layer in its router".to_owned());
+            return Err(ExposureError::WebModule);
         }
         let (qualifier, method) = name.rsplit_once('/').unwrap_or(("", name));
         let mut matches = Vec::new();
@@ -143,7 +164,7 @@ impl Module {
             };
             if is_named && let Some(found) = methods.get(&path) {
                 if found.internal {
-                    return Err(format!("`{name}` is internal, retired or a subscriber, so it can't be public"));
+                    return Err(ExposureError::InternalMethod { name: name.to_owned() });
                 }
                 matches.push(path);
             }
@@ -151,8 +172,8 @@ impl Module {
         }
         match matches.len() {
             1 => Ok(matches.remove(0)),
-            0 => Err(format!("the module has no method `{name}`; its methods are {}", list(known))),
-            _ => Err(format!("`{name}` is ambiguous; write one of {}", list(matches))),
+            0 => Err(ExposureError::UnknownMethod { name: name.to_owned(), known }),
+            _ => Err(ExposureError::AmbiguousMethod { name: name.to_owned(), matches }),
         }
     }
 
@@ -167,8 +188,8 @@ impl Module {
     }
 }
 
-fn list(mut paths: Vec<String>) -> String {
-    paths.sort();
-    let names: Vec<&str> = paths.iter().map(|path| path.trim_start_matches('/')).collect();
+fn list(paths: &[String]) -> String {
+    let mut names: Vec<&str> = paths.iter().map(|path| path.trim_start_matches('/')).collect();
+    names.sort_unstable();
     names.join(", ")
 }

@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 
 use outpost_placement::{KeyField, Keys, Sharding};
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
+use prost_reflect::MethodDescriptor;
 
 use super::answer::{Answer, Question};
-use crate::call::shard::key_field::{KeyReader, Lookup, Router};
+use crate::{
+    BoxError,
+    call::shard::key_field::{KeyReader, Lookup, Router},
+};
 
 /// The division of a module into shards, and the way in which a call finds its shard. The argument of
 /// [`Module::sharded`](crate::Module::sharded).
@@ -34,6 +38,42 @@ pub struct Shards {
     /// The routing of methods, by their names.
     methods: BTreeMap<String, Routing>,
     pub(super) answers: Vec<Answer>,
+}
+
+/// A reason why the calls of a module can't be routed to its shards. Each message says what to write instead.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShardingError {
+    #[error("it asks for {count} shards; choose from 1 to {MAX_SHARDS}")]
+    InvalidCount { count: u16 },
+    #[error("`{service}` has no descriptors; build it with `outpost-build`, or add `Module::descriptors`")]
+    MissingDescriptors { service: String },
+    #[error("{0}")]
+    InvalidDescriptors(BoxError),
+    /// The routing options in the `.proto` file are invalid.
+    #[error("{0}")]
+    InvalidOptions(BoxError),
+    #[error("the .proto file and the registration both route {path}")]
+    RoutedTwice { path: String },
+    #[error(
+        "{path} has no key; write `option (outpost.v1.key) = \"FIELD\";` in the service, or `.key(\"FIELD\")` at its \
+         `Shards`; for this method alone, {}",
+        routing_hint(.method)
+    )]
+    MissingKey { path: String, method: String },
+    /// The routing does not fit the method's request or response.
+    #[error("{error}; {}", routing_hint(.method))]
+    InvalidRouting { method: String, error: BoxError },
+    #[error("its services have no method `{method}`; write the name as the .proto file does")]
+    UnknownMethod { method: String },
+    #[error("no method uses `.key(\"{key}\")`, since the .proto file names other keys; remove it")]
+    UnusedKey { key: String },
+}
+
+fn routing_hint(method: &str) -> String {
+    format!(
+        "its `Shards` can say `.method_key(\"{method}\", \"FIELD\")`, `.any_shard(\"{method}\")` or \
+         `.each_shard(\"{method}\")`"
+    )
 }
 
 impl Default for Shards {
@@ -86,66 +126,72 @@ impl Shards {
 
     /// Returns the routing for this node, and its description for the cluster. `sets` has the encoded descriptors of the
     /// services.
-    ///
-    /// # Errors
-    /// A text for people that says what to write.
     pub(crate) fn resolve(
         &self,
         services: &[String],
         sets: &BTreeMap<&str, &[u8]>,
-    ) -> Result<(Router, Sharding), String> {
+    ) -> Result<(Router, Sharding), ShardingError> {
         if !(1..=MAX_SHARDS).contains(&self.count) {
-            return Err(format!("it asks for {} shards; choose from 1 to {MAX_SHARDS}", self.count));
+            return Err(ShardingError::InvalidCount { count: self.count });
         }
         let mut router = Router::default();
         let mut keys = Keys::default();
         let mut unused = self.methods.clone();
         for name in services {
-            let pool = descriptors::decode(sets.get(name.as_str()).copied().unwrap_or_default())?;
-            let service = pool.get_service_by_name(name).ok_or_else(|| {
-                format!("`{name}` has no descriptors; build it with `outpost-build`, or add `Module::descriptors`")
-            })?;
+            let set = sets.get(name.as_str()).copied().unwrap_or_default();
+            let pool = descriptors::decode(set).map_err(|error| ShardingError::InvalidDescriptors(error.into()))?;
+            let Some(service) = pool.get_service_by_name(name) else {
+                return Err(ShardingError::MissingDescriptors { service: name.clone() });
+            };
             for method in service.methods() {
                 let path = format!("/{name}/{}", method.name());
-                let short = method.name();
-                unused.remove(short);
-                let remedy = format!(
-                    "its `Shards` can say `.method_key(\"{short}\", \"FIELD\")`, `.any_shard(\"{short}\")` or \
-                     `.each_shard(\"{short}\")`"
-                );
-                let routing = match (Routing::declared(&method)?, self.methods.get(short).cloned()) {
-                    (Some(_), Some(_)) => {
-                        return Err(format!("the .proto file and the registration both route {path}"));
-                    }
-                    (declared, registered) => declared.or(registered).or_else(|| self.key.clone().map(Routing::Key)),
-                };
-                let routing = routing.ok_or_else(|| {
-                    format!(
-                        "{path} has no key; write `option (outpost.v1.key) = \"FIELD\";` in the service, or \
-                         `.key(\"FIELD\")` at its `Shards`; for this method alone, {remedy}"
-                    )
-                })?;
-                let fields = routing.fields(&method).map_err(|problem| format!("{problem}; {remedy}"))?;
-                let keyless =
-                    |lookup, word: &str| (KeyField { name: "no key".to_owned(), wire: word.to_owned() }, lookup);
-                let (key, lookup) = match routing {
-                    Routing::Any => keyless(Lookup::Any, "ANY"),
-                    Routing::Each => keyless(Lookup::Each, "EACH"),
-                    Routing::Key(name) => {
-                        let reader = KeyReader::new(&name, &fields).expect("a key has a field");
-                        (KeyField { name, wire: reader.signature() }, Lookup::Key(reader))
-                    }
-                };
+                unused.remove(method.name());
+                let (key, lookup) = key_of(&method, self.routing_of(&method, &path)?)?;
                 keys.0.insert(path.clone(), key);
                 router.methods.insert(path, lookup);
             }
         }
-        if let Some(method) = unused.keys().next() {
-            return Err(format!("its services have no method `{method}`; write the name as the .proto file does"));
+        if let Some(method) = unused.into_keys().next() {
+            return Err(ShardingError::UnknownMethod { method });
         }
-        if let Some(key) = self.key.as_ref().filter(|key| keys.0.values().all(|used| used.name != **key)) {
-            return Err(format!("no method uses `.key(\"{key}\")`, since the .proto file names other keys; remove it"));
+        if let Some(key) = &self.key
+            && keys.0.values().all(|used| used.name != *key)
+        {
+            return Err(ShardingError::UnusedKey { key: key.clone() });
         }
         Ok((router, Sharding { count: self.count, keys }))
     }
+
+    /// Returns the routing that the `.proto` file or the registration declares for a method.
+    fn routing_of(&self, method: &MethodDescriptor, path: &str) -> Result<Routing, ShardingError> {
+        let declared = Routing::declared(method).map_err(|error| ShardingError::InvalidOptions(error.into()))?;
+        let registered = self.methods.get(method.name()).cloned();
+        match (declared, registered) {
+            (Some(_), Some(_)) => Err(ShardingError::RoutedTwice { path: path.to_owned() }),
+            (Some(routing), None) | (None, Some(routing)) => Ok(routing),
+            (None, None) => match &self.key {
+                Some(key) => Ok(Routing::Key(key.clone())),
+                None => Err(ShardingError::MissingKey { path: path.to_owned(), method: method.name().to_owned() }),
+            },
+        }
+    }
+}
+
+/// Returns a method's key as the cluster records it, and the lookup that this node routes its calls by.
+fn key_of(method: &MethodDescriptor, routing: Routing) -> Result<(KeyField, Lookup), ShardingError> {
+    let fields = routing
+        .fields(method)
+        .map_err(|error| ShardingError::InvalidRouting { method: method.name().to_owned(), error: error.into() })?;
+    Ok(match routing {
+        Routing::Any => (keyless("ANY"), Lookup::Any),
+        Routing::Each => (keyless("EACH"), Lookup::Each),
+        Routing::Key(name) => {
+            let reader = KeyReader::new(&name, &fields).expect("a key has a field");
+            (KeyField { name, wire: reader.signature() }, Lookup::Key(reader))
+        }
+    })
+}
+
+fn keyless(option: &str) -> KeyField {
+    KeyField { name: "no key".to_owned(), wire: option.to_owned() }
 }

@@ -72,8 +72,8 @@ pub(crate) async fn start(
 /// others may only wait for that factory.
 fn late(waits: &StartupWaits, unfinished: &BTreeSet<usize>, limit: Duration) -> StartError {
     let graph = waits.graph();
-    let names = || unfinished.iter().map(|index| &waits.names[*index]);
-    let blamed = names().find(|name| !graph.contains_key(*name)).or_else(|| names().next());
+    let names: Vec<&ModuleName> = unfinished.iter().map(|index| &waits.names[*index]).collect();
+    let blamed = names.iter().find(|name| !graph.contains_key(**name)).or(names.first()).copied();
     let module = blamed.cloned().unwrap_or_else(ModuleName::node);
     let awaited_by = graph.iter().filter(|(_, to)| to.contains(&module)).map(|(from, _)| from.clone()).collect();
     StartError::FactoryTimeout { module, limit, awaited_by }

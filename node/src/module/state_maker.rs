@@ -4,6 +4,7 @@ use std::{any::TypeId, sync::Arc};
 
 use outpost_placement::StateSchema;
 
+use super::StateClass;
 use crate::state::snapshot::{ErasedState, Snapshot};
 
 /// The parameters of a factory that are a state.
@@ -24,6 +25,11 @@ impl StateParameter {
     pub(crate) fn needs_store(self) -> bool {
         matches!(self, Self::DurableMap | Self::Durable)
     }
+
+    /// Returns the class of a module that takes this parameter and declares no class.
+    pub(super) fn default_class(self) -> StateClass {
+        if self.needs_store() { StateClass::Durable } else { StateClass::Ephemeral }
+    }
 }
 
 /// Makes the empty state of each new instance of a module. Cheap to clone.
@@ -38,8 +44,12 @@ pub(crate) struct StateMaker {
 
 impl StateMaker {
     pub(crate) fn of<T: Snapshot>() -> Self {
-        let make = Arc::new(|| ErasedState::of(Arc::new(T::default()), None));
-        Self { parameter: StateParameter::State, entity_type: None, make, schema: Arc::new(T::schema) }
+        Self {
+            parameter: StateParameter::State,
+            entity_type: None,
+            make: Arc::new(|| ErasedState::of(Arc::new(T::default()), None)),
+            schema: Arc::new(T::schema),
+        }
     }
 
     /// Returns the form of the state, if serde writes it.

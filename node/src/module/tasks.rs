@@ -73,8 +73,18 @@ impl Restart {
     }
 }
 
-/// A run of a task. The error is a text for people.
-pub(crate) type Run = BoxFuture<'static, Result<(), String>>;
+/// A run of a task.
+pub(crate) type Run = BoxFuture<'static, Result<(), TaskError>>;
+
+/// A failure of one run of a task.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TaskError {
+    /// The task returned an error. Formatting that error runs the module's code, so the run itself does it.
+    #[error("{message}")]
+    Failed { message: String },
+    #[error("panic: {message}")]
+    Panicked { message: String },
+}
 
 /// A time in which an instance serves without a break.
 #[derive(Debug, Clone)]
@@ -268,7 +278,7 @@ impl Tasks {
         self.0.tracker.spawn(async move {
             let run = until_asked(run, this.0.stopping.clone(), this.0.end.clone());
             if let Some(Err(error)) = this.execute(name, CallContext::default(), run).await {
-                this.0.supervisor.task_failed(name, &error);
+                this.0.supervisor.task_failed(name, &error.to_string());
                 listed.finish(Err(error));
             }
         });
@@ -342,20 +352,30 @@ impl Tasks {
             listed.set(TaskState::Running);
             let Some(ended) = self.run(name, shift, start()).await else { continue };
             if let Err(error) = &ended {
-                supervisor.task_failed(name, error);
+                supervisor.task_failed(name, &error.to_string());
             }
             if let (Restart::Never, _) | (Restart::OnFailure, Ok(())) = (restart, &ended) {
                 return listed.finish(ended);
             }
-            let reason = ended.err().unwrap_or_else(|| "the task has returned".to_owned());
+            let reason = match ended {
+                Ok(()) => "the task has returned".to_owned(),
+                Err(error) => error.to_string(),
+            };
             let limit = supervisor.limit();
-            let too_often =
-                || format!("task `{name}` is over the limit of {} restarts in {:?}: {reason}", limit.max, limit.within);
             listed.set(TaskState::Restarting);
             pause = match supervisor.may_restart_task(&self.0.shard) {
                 Some(pause) => pause,
-                None if self.fail(too_often()) => return stopping.cancelled().await,
-                None => limit.within,
+                None => {
+                    let failure = format!(
+                        "task `{name}` is over the limit of {} restarts in {:?}: {reason}",
+                        limit.max, limit.within
+                    );
+                    let is_replaced = self.fail(failure);
+                    if is_replaced {
+                        return stopping.cancelled().await;
+                    }
+                    limit.within
+                }
             };
             supervisor.task_restarts(name, &reason);
         }
@@ -384,7 +404,7 @@ impl Tasks {
     }
 
     /// Runs a supervised task once. Returns `None` if the run was interrupted.
-    async fn run(&self, name: &'static str, shift: Shift, run: Run) -> Option<Result<(), String>> {
+    async fn run(&self, name: &'static str, shift: Shift, run: Run) -> Option<Result<(), TaskError>> {
         let gate = Arc::clone(&self.0.gate);
         let counted = self.0.runs.token();
         let mut terms = self.0.supervisor.terms();
@@ -444,7 +464,7 @@ impl Tasks {
 }
 
 /// Runs a task until it ends or is `asked` to. A task that wants time may go on until `over`. A panic becomes an error.
-async fn until_asked(run: Run, asked: CancellationToken, over: CancellationToken) -> Option<Result<(), String>> {
+async fn until_asked(run: Run, asked: CancellationToken, over: CancellationToken) -> Option<Result<(), TaskError>> {
     let wants_time = Arc::new(AtomicBool::new(false));
     let run = WANTS_TIME.scope(Arc::clone(&wants_time), AssertUnwindSafe(run).catch_unwind());
     let dropped = async {
@@ -461,8 +481,8 @@ async fn until_asked(run: Run, asked: CancellationToken, over: CancellationToken
     }
 }
 
-fn panicked(panic: &(dyn std::any::Any + Send)) -> String {
-    format!("panic: {}", panic_text(panic))
+fn panicked(panic: &(dyn std::any::Any + Send)) -> TaskError {
+    TaskError::Panicked { message: panic_text(panic) }
 }
 
 tokio::task_local! {
@@ -493,7 +513,7 @@ impl Listing {
     }
 
     /// Reports that the task has ended for good.
-    fn finish(mut self, ended: Result<(), String>) {
+    fn finish(mut self, ended: Result<(), TaskError>) {
         let (state, incident, text) = match ended {
             Ok(()) => (TaskState::Ended, Incident::TaskEnded, "has ended without an error".to_owned()),
             Err(error) => (TaskState::Failed, Incident::TaskFailed, format!("has failed for good: {error}")),

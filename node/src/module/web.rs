@@ -27,8 +27,8 @@ impl Module {
     pub fn web<F: Factory<P, Output: WebService>, P>(name: &str, factory: F) -> Self {
         let service = web::service(name);
         let services = vec![service.clone()];
-        let into_built = move |router| vec![BuiltService { service, local: local(router) }];
-        let module = Self::of(name, factory, services, into_built);
+        let module =
+            Self::of(name, factory, services, move |router| vec![BuiltService { service, local: local(router) }]);
         Self {
             kind: if module.state.is_some() { Kind::Exclusive } else { Kind::Replicated(Count::Every) },
             state: module.state.or(Some(StateClass::None)),

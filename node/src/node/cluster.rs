@@ -12,8 +12,8 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use outpost_placement::{Command, Kind, Node as Record, State, StateClass};
-use outpost_proto::id::{Incarnation, ModuleName, NodeId, RaftId};
+use outpost_placement::{Command, Kind, State, StateClass};
+use outpost_proto::id::{Incarnation, ModuleName, NodeId};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -24,7 +24,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::credentials::Credentials;
 use crate::{
     consensus::{
-        Departure, Leadership, Log, LogLoss,
+        Departure, Leadership, Log, LogLoss, ProposeError,
         log::autopilot::{odd, usual_voters},
     },
     machine::LeaseEnd,
@@ -97,6 +97,15 @@ pub enum Failure {
     /// A module does not give its thread back. Other nodes have all modules of this node by now.
     #[error("module `{0}` is stuck, and only the end of the process frees its thread; restart the node")]
     Stuck(ModuleName),
+}
+
+/// The reasons why the log may not know that this node has left.
+#[derive(Debug, thiserror::Error)]
+enum LeaveError {
+    #[error("no majority has confirmed it in time")]
+    Timeout,
+    #[error(transparent)]
+    Propose(ProposeError),
 }
 
 /// The membership of a node in its cluster.
@@ -217,9 +226,11 @@ impl Cluster {
         };
         let state = self.log.current_state();
         let epoch = highest_epoch(&state);
-        let in_memory = |module: &ModuleName| !matches!(state.class(module), StateClass::None | StateClass::Durable);
         let mine = state.assignments.iter().filter(|(_, assignment)| assignment.hosts().contains(&&self.me.node));
-        let keeps: Vec<ModuleName> = mine.map(|(module, _)| module.clone()).filter(in_memory).collect();
+        let keeps: Vec<ModuleName> = mine
+            .map(|(module, _)| module.clone())
+            .filter(|module| !matches!(state.class(module), StateClass::None | StateClass::Durable))
+            .collect();
         if !keeps.is_empty() {
             let modules = outpost_proto::text::names(&keeps);
             tracing::error!(
@@ -303,21 +314,25 @@ impl Cluster {
                 let there = Arc::clone(&members.borrow_and_update());
                 let state = Arc::clone(&state.borrow());
                 // The log knows at once who has joined. Gossip needs a moment to know who has crashed.
-                let may_vote = |(node, record): &(&NodeId, &Record)| {
-                    let runs = || there.get(*node).is_some_and(|member| member.alive && !member.ends);
-                    record.persistent && !record.left && !record.draining && (!is_known || **node == me || runs())
-                };
-                let nodes = state.nodes.iter().filter(may_vote).count();
+                let mut nodes = 0;
+                for (node, record) in &*state.nodes {
+                    let runs =
+                        !is_known || *node == me || there.get(node).is_some_and(|member| member.alive && !member.ends);
+                    if runs && record.persistent && !record.left && !record.draining {
+                        nodes += 1;
+                    }
+                }
                 let wanted = match state.voters_set {
                     0 => usual_voters(nodes).min(most as usize),
                     set => odd((set as usize).min(nodes)),
                 };
                 let Leadership { voters, is_in_change, .. } = leadership.borrow_and_update().clone();
                 // After a wipe, this node's old id still counts as a voter, and never votes again.
-                let is_former_self = |(raft_id, node): (&RaftId, &NodeId)| {
-                    *node == me && state.nodes.get(node).is_some_and(|record| record.raft_id != *raft_id)
-                };
-                if voters.len() >= wanted && !is_in_change && !voters.iter().any(is_former_self) {
+                let has_former_self = state
+                    .nodes
+                    .get(&me)
+                    .is_some_and(|own| voters.iter().any(|(raft_id, node)| *node == me && *raft_id != own.raft_id));
+                if voters.len() >= wanted && !is_in_change && !has_former_self {
                     return;
                 }
                 // Both channels end with the node.
@@ -343,18 +358,15 @@ impl Cluster {
         while self.log.lost().borrow().is_none() {
             let state_now = Arc::clone(&state.borrow_and_update());
             let there = Arc::clone(&members.borrow_and_update());
-            let others = || state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
-            let member = |node: &NodeId| there.get(node);
-            let takes = |member: &Arc<Member>| {
-                member.alive && !member.ends && matches!(member.lifecycle, Lifecycle::Joining | Lifecycle::Ready)
-            };
-            if others().all(|(node, _)| member(node).is_some_and(|member| member.ends))
+            let others = state_now.nodes.iter().filter(|(node, record)| **node != self.me.node && !record.left);
+            let others: Vec<Option<&Arc<Member>>> = others.map(|(node, _)| there.get(node)).collect();
+            if others.iter().all(|member| member.is_some_and(|member| member.ends))
                 || self.kept(&state_now).next().is_none()
             {
                 return;
             }
             // A node that has crashed may be back soon.
-            let alone = !others().any(|(node, _)| member(node).is_some_and(takes));
+            let alone = !others.iter().flatten().any(|member| member.is_available());
             alone_since = alone.then(|| alone_since.unwrap_or_else(Instant::now));
             let patience = alone_since.map(|since: Instant| since + RETURN_TIME);
             // All channels end with the node.
@@ -429,7 +441,7 @@ impl Cluster {
             }
         }
         if let Err(error) = told {
-            tracing::warn!(error, "can't tell the cluster that this node stops; it will notice");
+            tracing::warn!(error = error.to_string(), "can't tell the cluster that this node stops; it will notice");
         }
         let _ = timeout(LEAVE_TIMEOUT, self.membership.leave()).await;
         let _ = timeout(LEAVE_TIMEOUT, self.log.shutdown()).await;
@@ -437,13 +449,13 @@ impl Cluster {
         self.server.stop(deadline).await;
     }
 
-    /// Writes to the log that this node serves nothing any more. The error is for people.
-    async fn tell_leave(&self) -> Result<(), String> {
+    /// Writes to the log that this node serves nothing any more.
+    async fn tell_leave(&self) -> Result<(), LeaveError> {
         if self.is_alone() {
             return Ok(());
         }
         let proposed = timeout(LEAVE_TIMEOUT, self.log.propose_own(Command::Leave(self.me.clone()))).await;
-        proposed.map_err(|_| "no majority has confirmed it in time")?.map(drop).map_err(|error| error.to_string())
+        proposed.map_err(|_| LeaveError::Timeout)?.map(drop).map_err(LeaveError::Propose)
     }
 }
 

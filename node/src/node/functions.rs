@@ -23,13 +23,16 @@ pub(super) fn faults(app: &App) -> Vec<ProgramError> {
         let earlier = &app.providers[..index];
         let function = format!("resource `{}`", provider.name);
         faults.extend(missing(&function, &provider.needs.resources, earlier));
-        faults.extend(resource_problem(provider, earlier).map(|problem| ProgramError::Function { function, problem }));
+        if let Some(problem) = resource_problem(provider, earlier) {
+            faults.push(ProgramError::Function { function, problem });
+        }
     }
     for (index, Command { function: command, .. }) in app.commands.iter().enumerate() {
         let function = format!("command `{}`", command.name);
         faults.extend(missing(&function, &command.needs.resources, &app.providers));
-        let problem = command_problem(command, &app.commands[..index]);
-        faults.extend(problem.map(|problem| ProgramError::Function { function, problem: problem.to_owned() }));
+        if let Some(problem) = command_problem(command, &app.commands[..index]) {
+            faults.push(ProgramError::Function { function, problem: problem.to_owned() });
+        }
     }
     for module in &app.modules {
         faults.extend(missing(&format!("module `{}`", module.name), &module.resources, &app.providers));
@@ -64,8 +67,10 @@ fn command_problem(command: &NodeFunction, earlier: &[Command]) -> Option<&'stat
         Some(BAD_NAME)
     } else if TAKEN.contains(&&*command.name) || earlier.iter().any(|other| other.function.name == command.name) {
         Some("the program has a command of this name already")
+    } else if command.needs.config.is_some() {
+        Some("it takes a `Config`; let a resource take that, and take the resource")
     } else {
-        command.needs.config.map(|_| "it takes a `Config`; let a resource take that, and take the resource")
+        None
     }
 }
 

@@ -20,14 +20,17 @@ pub(super) struct Listeners {
 impl Listeners {
     pub(super) async fn bind(configuration: &Configuration) -> Result<Self, StartError> {
         let Settings { ingress, admin, cluster, health, metrics, .. } = &configuration.settings;
-        let setting = |address, key| AddressSetting { address, key, origin: configuration.origin(key) };
-        let listen = |address: Option<Listen>, key| address.map(|it| setting(it, key).reserve()?.listen()).transpose();
+        let ingress = AddressSetting::new(configuration, "ingress.listen", ingress.listen);
+        let operators = AddressSetting::new(configuration, "admin.listen", admin.listen);
+        let cluster = AddressSetting::new(configuration, "cluster.listen", cluster.listen);
+        let health = health.listen.map(|address| AddressSetting::new(configuration, "health.listen", address));
+        let metrics = metrics.listen.map(|address| AddressSetting::new(configuration, "metrics.listen", address));
         Ok(Self {
-            ingress: setting(ingress.listen, "ingress.listen").reserve()?,
-            admin: admin.enabled.then(|| setting(admin.listen, "admin.listen").reserve()).transpose()?,
-            cluster: setting(cluster.listen, "cluster.listen").listen_for_nodes().await?,
-            health: listen(health.listen, "health.listen")?,
-            metrics: listen(metrics.listen, "metrics.listen")?,
+            ingress: ingress.reserve()?,
+            admin: if admin.enabled { Some(operators.reserve()?) } else { None },
+            cluster: cluster.listen_for_nodes().await?,
+            health: health.as_ref().map(AddressSetting::listen).transpose()?,
+            metrics: metrics.as_ref().map(AddressSetting::listen).transpose()?,
         })
     }
 }
@@ -42,19 +45,28 @@ struct AddressSetting {
 }
 
 impl AddressSetting {
-    fn reserve(&self) -> Result<ReservedPort, StartError> {
+    fn new(configuration: &Configuration, key: &'static str, address: Listen) -> Self {
+        Self { address, key, origin: configuration.origin(key) }
+    }
+
+    fn bind(&self) -> io::Result<TcpSocket> {
         let address = self.address.address();
-        let bind = || {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // With this flag, connections of a process that has just ended do not block the port. A free port that the
-            // system chose has no such connections. Without the flag, nobody else can take it before this socket
-            // listens.
-            socket.set_reuseaddr(address.port() != 0)?;
-            socket.bind(address)?;
-            Ok(socket)
-        };
-        let socket = bind().map_err(|error| self.refusal(error))?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        // With this flag, connections of a process that has just ended do not block the port. A free port that the
+        // system chose has no such connections. Without the flag, nobody else can take it before this socket
+        // listens.
+        socket.set_reuseaddr(address.port() != 0)?;
+        socket.bind(address)?;
+        Ok(socket)
+    }
+
+    fn reserve(&self) -> Result<ReservedPort, StartError> {
+        let socket = self.bind().map_err(|error| self.refusal(error))?;
         Ok(ReservedPort { socket, setting: self.clone() })
+    }
+
+    fn listen(&self) -> Result<TcpListener, StartError> {
+        self.reserve()?.listen()
     }
 
     /// Listens for other nodes. Gossip uses the same port for datagrams. So if the system chooses the port, it must be free
@@ -62,13 +74,13 @@ impl AddressSetting {
     async fn listen_for_nodes(&self) -> Result<TcpListener, StartError> {
         const TRIES: usize = 16;
         for _ in 1..TRIES {
-            let listener = self.reserve()?.listen()?;
+            let listener = self.listen()?;
             match listener.local_addr() {
                 Ok(chosen) if self.address.address().port() == 0 && !net::takes_datagrams(chosen).await => {}
                 _ => return Ok(listener),
             }
         }
-        self.reserve()?.listen()
+        self.listen()
     }
 
     fn refusal(&self, error: io::Error) -> StartError {

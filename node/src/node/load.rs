@@ -34,7 +34,9 @@ pub(super) async fn report(facts: Arc<Facts>, membership: Membership) {
             average.calls += NEWEST * (calls as f64 / began.elapsed().as_secs_f64() - average.calls);
             average.kibibytes += NEWEST * ((usage.bytes >> 10) as f64 - average.kibibytes);
             let load = (average.calls.round() as u32, average.kibibytes.round() as u32);
-            loads.extend((load != (0, 0)).then(|| (shard.name.clone(), load)));
+            if load != (0, 0) {
+                loads.insert(shard.name.clone(), load);
+            }
         }
         membership.set_shard_loads(loads);
     }

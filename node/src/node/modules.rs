@@ -142,7 +142,7 @@ fn runnables(
             factory: module.factory.clone(),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
             state: module.states.first().cloned(),
-            store: store.filter(|_| module.uses_store()).cloned(),
+            store: if module.uses_store() { store.cloned() } else { None },
             class: module.class(),
             checkpoint_every: module.checkpoint_every(),
             supervisor: Arc::clone(&entry.supervisor),
@@ -187,12 +187,13 @@ fn declared(app: &App, facts: &Facts, reflection: &Reflection, max_message: usiz
             }
         }
         if let Some(registration) = &module.sharding {
-            let resolved = match module.kind {
-                Kind::Exclusive => registration.resolve(&declared.services, &descriptors),
-                _ => Err("it is replicated or external too; remove one of the two declarations".to_owned()),
-            };
+            if module.kind != Kind::Exclusive {
+                let problem = "it is replicated or external too; remove one of the two declarations".to_owned();
+                return Err(StartError::Sharding { module: name.clone(), problem });
+            }
+            let resolved = registration.resolve(&declared.services, &descriptors);
             let (router, sharding) =
-                resolved.map_err(|problem| StartError::Sharding { module: name.clone(), problem })?;
+                resolved.map_err(|error| StartError::Sharding { module: name.clone(), problem: error.to_string() })?;
             entry.supervisor.facts.router.set(Router { max_message, ..router }).ok();
             declared.sharding = Some(sharding);
         }
@@ -230,13 +231,15 @@ fn contracts(
 ) -> Result<BTreeMap<ModuleName, Contract>, StartError> {
     let contracts = facts.modules.iter().zip(&app.modules).map(|(entry, module)| {
         let own = settings.external.get(&module.name);
-        let described = reflection.descriptors_of(&entry.services);
+        let mut described = reflection.descriptors_of(&entry.services);
         let undescribed = entry.services.iter().find(|service| !described.contains_key(service.as_str())).cloned();
         let max_message = own.and_then(|own| own.max_message_size).unwrap_or(settings.ingress.max_message_size);
-        let compared = described.into_iter().filter(|_| !own.is_some_and(|own| own.skip_reflection));
+        if own.is_some_and(|own| own.skip_reflection) {
+            described.clear();
+        }
         let contract = Contract {
             services: entry.services.clone(),
-            descriptors: compared.map(|(service, set)| (service.to_owned(), set)).collect(),
+            descriptors: described.into_iter().map(|(service, set)| (service.to_owned(), set)).collect(),
             trust: own.map(ExternalTrust::load).transpose()?.unwrap_or_default(),
             address: own.and_then(|own| own.address.clone()),
             lacks_code: module.kind == Kind::External,
@@ -259,18 +262,23 @@ fn reflection(app: &App, table: &Table, callers: CallPolicy) -> Reflection {
 /// # Errors
 /// Another module, a service or a rule has the first path of one.
 pub(super) fn sites(app: &App, program: &Program, is_api: impl Fn(&str) -> bool) -> Result<Vec<Site>, StartError> {
-    let mounts =
-        || app.modules.iter().zip(&program.names).filter_map(|(module, name)| Some((name, module.mount.as_ref()?)));
-    let site = |(module, mount): (&ModuleName, &Mount)| {
-        let twin = mounts().find(|(other, its_mount)| *other != module && its_mount.has_same_place(mount));
+    let modules = app.modules.iter().zip(&program.names);
+    let mounts: Vec<(&ModuleName, &Mount)> =
+        modules.filter_map(|(module, name)| Some((name, module.mount.as_ref()?))).collect();
+    let mut sites = Vec::new();
+    for &(module, mount) in &mounts {
+        let twin = mounts.iter().find(|(other, its_mount)| *other != module && its_mount.has_same_place(mount));
         let problem = match twin {
             Some((other, _)) => format!("module `{other}` is there too"),
             None if is_api(mount.path()) => "a gRPC service or a `google.api.http` rule has that path".to_owned(),
-            None => return Ok(Site::new(module, mount.clone())),
+            None => {
+                sites.push(Site::new(module, mount.clone()));
+                continue;
+            }
         };
-        Err(StartError::Mount { module: module.clone(), mount: mount.to_string(), problem })
-    };
-    mounts().map(site).collect()
+        return Err(StartError::Mount { module: module.clone(), mount: mount.to_string(), problem });
+    }
+    Ok(sites)
 }
 
 /// Returns the table for gRPC at the ingress: the node's slots, and server reflection on them if it is enabled.
@@ -302,7 +310,8 @@ fn facts(
         most: settings.cluster.max_waiting_calls,
         most_bytes: settings.cluster.max_waiting_bytes.in_memory(),
     };
-    let supervisor = |module: &crate::Module, name: &ModuleName| {
+    let mut modules = Vec::new();
+    for (module, name) in app.modules.iter().zip(&program.names) {
         let class = module.class();
         let lag = settings.supervision.shed.then(|| Arc::clone(lag));
         let terms = ModuleTerms {
@@ -315,24 +324,24 @@ fn facts(
             quick: settings.supervision.quick.get(),
             layers: app.interceptors.clone(),
         };
-        Supervisor::new(
+        let supervisor = Supervisor::new(
             ModuleFacts::new(name.clone(), terms),
             class,
             module.budget.clone(),
             notices.clone(),
             Arc::clone(wake),
-        )
-    };
-    let modules = app.modules.iter().zip(&program.names).map(|(module, name)| ModuleEntry {
-        supervisor: supervisor(module, name),
-        services: module.services.clone(),
-        mount: module.mount.as_ref().map(ToString::to_string),
-        calls: program.calls[name].iter().map(ToString::to_string).collect(),
-        subscribers: subscribers::of(module, app),
-        courier: module.courier().map(|courier| courier.name),
-        catalog: None,
-    });
-    Facts::new(app.name.clone(), app.version.clone(), modules.collect(), program.cycles())
+        );
+        modules.push(ModuleEntry {
+            supervisor,
+            services: module.services.clone(),
+            mount: module.mount.as_ref().map(ToString::to_string),
+            calls: program.calls[name].iter().map(ToString::to_string).collect(),
+            subscribers: subscribers::of(module, app),
+            courier: module.courier().map(|courier| courier.name),
+            catalog: None,
+        });
+    }
+    Facts::new(app.name.clone(), app.version.clone(), modules, program.cycles())
 }
 
 /// Describes a program that does not run.

@@ -106,10 +106,9 @@ impl Monitor {
             }
             self.standby.relieve(self.workers.handle());
             let mut holds = marks::sample(sample, |site| modules.contains_key(&site));
-            let shares = |site: Site| modules[&site.module()].threads() == 0;
             let horizon = stalls.horizon(sample, self.workers.worked());
-            holds.retain(|hold| hold.since >= horizon || !shares(hold.site));
-            let began = holds.iter().any(|hold| hold.since + 1 == sample && shares(hold.site));
+            holds.retain(|hold| hold.since >= horizon || !uses_shared_threads(&modules, hold.site));
+            let began = holds.iter().any(|hold| hold.since + 1 == sample && uses_shared_threads(&modules, hold.site));
             let mut by_module: BTreeMap<Site, Vec<Stall>> = BTreeMap::new();
             for stall in stalls.look(sample, holds) {
                 by_module.entry(stall.site.module()).or_default().push(stall);
@@ -119,7 +118,8 @@ impl Monitor {
             }
             let stands = stalls.standstill(sample, probed || began) >= stuck_after;
             if stands {
-                let blamed = names(by_module.keys().filter(|site| shares(**site)).map(|site| modules[site].module()));
+                let shared = by_module.keys().filter(|site| uses_shared_threads(&modules, **site));
+                let blamed = names(shared.map(|site| modules[site].module()));
                 stuck::all_workers(&self.view, &blamed, self.evacuation.is_some(), reported);
             }
             reported = stands;
@@ -145,8 +145,9 @@ impl Monitor {
         }
         // A module may hold its own threads, as long as one of them moves on.
         let stuck: Vec<&Stall> = stalls.iter().filter(|stall| stall.held >= self.settings.stuck.get()).collect();
-        let is_due = |stall: &&&Stall| stall.held.as_secs() > stall.reported.as_secs();
-        if let Some(stall) = stuck.iter().find(is_due).filter(|_| stuck.len() as u64 >= threads) {
+        if stuck.len() as u64 >= threads
+            && let Some(stall) = stuck.iter().find(|stall| stall.held.as_secs() > stall.reported.as_secs())
+        {
             let by = self.name(supervisor, stall.site);
             let held = Duration::from_secs(stall.held.as_secs());
             let consequence = match &self.evacuation {
@@ -230,9 +231,20 @@ impl Monitor {
     }
 }
 
+/// Returns whether the module of a site runs on the shared workers.
+fn uses_shared_threads(modules: &BTreeMap<Site, &Arc<Supervisor>>, site: Site) -> bool {
+    modules[&site.module()].threads() == 0
+}
+
 /// Changes the node's phase, but only if it is `from`: other tasks change it too.
 pub(super) fn change_phase(phase: &watch::Sender<Phase>, from: Phase, to: Phase) {
-    phase.send_if_modified(|phase| *phase == from && std::mem::replace(phase, to) == from);
+    phase.send_if_modified(|phase| {
+        if *phase != from {
+            return false;
+        }
+        *phase = to;
+        true
+    });
 }
 
 /// Writes the supervisors' notices into the cluster's events, until the future is dropped.

@@ -42,10 +42,10 @@ pub(super) async fn scale(
                 continue;
             };
             let Some(pool) = supervisor.terms().borrow().pool.clone() else { continue };
-            let settings = || hooks.get(module.as_str()).cloned().unwrap_or_default();
-            let (scaler, hook) = pools
-                .entry(module.clone())
-                .or_insert_with(|| (Autoscaler::default(), Hook::start(module.clone(), settings())));
+            let (scaler, hook) = pools.entry(module.clone()).or_insert_with(|| {
+                let settings = hooks.get(module.as_str()).cloned().unwrap_or_default();
+                (Autoscaler::default(), Hook::start(module.clone(), settings))
+            });
             let others = members.iter().filter(|(node, member)| member.alive && **node != view.me);
             let demand = pool.take_demand();
             let all = others

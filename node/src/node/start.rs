@@ -70,7 +70,7 @@ pub(super) async fn wire(
     let name = cluster_name(&app, &configuration.settings);
     let mut credentials = Credentials::load(&configuration.settings, name, services, app.switch.clone())?;
     let export = Some(Variables(&configuration.otel)).filter(|variables| variables.export()).map(Export::new);
-    let export = export.transpose().map_err(StartError::Traces)?;
+    let export = export.transpose().map_err(|error| StartError::Traces(error.to_string()))?;
     let storage = Storage::new(&app, &configuration.settings)?;
     let listeners = Listeners::bind(&configuration).await?;
     let Configuration { settings, modules: configs, resources: resource_configs, .. } = configuration;

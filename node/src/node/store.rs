@@ -41,15 +41,19 @@ impl Storage {
         let is_checkpointed = app.modules.iter().any(|module| module.class() == StateClass::Checkpointed);
         let object_url = &settings.checkpoints.url;
         let is_used = durable.is_some() || is_checkpointed && object_url.is_empty();
-        let location = if is_used { Location::of(settings).map_err(StartError::Store)? } else { None };
-        if let Some(module) = durable.filter(|_| location.is_none() && !settings.cluster.has_seeds()) {
+        let location =
+            if is_used { Location::of(settings).map_err(|error| StartError::Store(error.to_string()))? } else { None };
+        if let Some(module) = durable
+            && location.is_none()
+            && !settings.cluster.has_seeds()
+        {
             return Err(StartError::Store(format!(
                 "it is empty, and so is `node.data_dir`, but module `{}` is durable; set one of them, in a test to \
                  `store.url = \"sqlite::memory:\"`",
                 module.name
             )));
         }
-        if let Some(risk) = risk_of_checkpoints(settings).filter(|_| is_checkpointed) {
+        if is_checkpointed && let Some(risk) = risk_of_checkpoints(settings) {
             tracing::warn!("{risk}");
         }
         let timeout = settings.store.timeout.get();
@@ -61,7 +65,10 @@ impl Storage {
             Some(database) => Shelf::in_store(Arc::clone(database)),
             None => Shelf::in_memory(),
         };
-        let store = database.filter(|_| durable.is_some()).map(|database| Arc::new(NodeStore::new(database, settings)));
+        let store = match database {
+            Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(database, settings))),
+            _ => None,
+        };
         Ok(Self { store, is_needed: durable.is_some(), checkpoints })
     }
 
@@ -147,7 +154,7 @@ async fn announce_losses(store: &NodeStore, facts: &Facts) {
 
 /// Returns a warning for settings under which a later start may not find the checkpoints that this node writes.
 fn risk_of_checkpoints(settings: &Settings) -> Option<&'static str> {
-    let url = Some(&*settings.checkpoints.url).filter(|url| !url.is_empty()).unwrap_or(settings.store.url.expose());
+    let url = if settings.checkpoints.url.is_empty() { settings.store.url.expose() } else { &settings.checkpoints.url };
     let has_disk = settings.node.data_dir.is_some();
     if url.starts_with("memory:") || url == "sqlite::memory:" || (url.is_empty() && !has_disk) {
         Some(

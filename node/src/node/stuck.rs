@@ -107,9 +107,9 @@ pub(super) fn all_workers(view: &View, modules: &str, may: bool, reported: bool)
 
 /// Whether the cluster would go on if this node ended: another node serves, and most voters are other live nodes.
 fn others_go_on(me: &NodeId, members: &Members, leadership: &Leadership) -> bool {
-    let there = |node: &NodeId| node != me && members.get(node).is_some_and(|member| member.alive);
-    let serves = members.iter().any(|(node, member)| there(node) && member.lifecycle == Lifecycle::Ready);
-    let votes = leadership.voters.values().filter(|node| there(node)).count();
+    let others: BTreeMap<_, _> = members.iter().filter(|(node, member)| *node != me && member.alive).collect();
+    let serves = others.values().any(|member| member.lifecycle == Lifecycle::Ready);
+    let votes = leadership.voters.values().filter(|node| others.contains_key(node)).count();
     serves && votes > leadership.voters.len() / 2
 }
 

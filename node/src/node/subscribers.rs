@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use outpost_placement::StateClass;
-use outpost_proto::{admin::v1::Subscriber, options};
+use outpost_proto::{admin::v1::Subscriber, id::ModuleName, options};
 
 use super::app::App;
 use crate::{
@@ -24,8 +24,9 @@ fn all(app: &App) -> Vec<Subscriber> {
             let set = module.descriptors_of(service);
             // The start reports descriptors that can't be read.
             let subscriptions = set.and_then(|set| options::subscriptions(set, service).ok());
-            let subscriber = |(event, method)| Subscriber { event, module: module.name.clone(), method };
-            found.extend(subscriptions.into_iter().flatten().map(subscriber));
+            for (event, method) in subscriptions.into_iter().flatten() {
+                found.push(Subscriber { event, module: module.name.clone(), method });
+            }
         }
     }
     found
@@ -59,8 +60,7 @@ pub(crate) fn loose_ends(app: &App) -> Vec<String> {
 
 /// Returns the routes of a module's outbox, if it sends or delivers entries.
 pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Option<Dialect>) -> Option<Routes> {
-    let named = |name: &str| app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name);
-    let (sender, name) = named(module.delivers_for.as_ref().unwrap_or(&module.name))?;
+    let (sender, name) = find_module(app, program, module.delivers_for.as_ref().unwrap_or(&module.name))?;
     if !sender.has_outbox() {
         return None;
     }
@@ -80,12 +80,17 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     }
     Some(Routes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
-        courier: named(&courier.unwrap_or(sender).name)?.1.clone(),
+        courier: find_module(app, program, &courier.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         receivers,
         keys,
         dialect,
     })
+}
+
+/// Finds a module by name, and returns it with its parsed name.
+fn find_module<'a>(app: &'a App, program: &'a Program, name: &str) -> Option<(&'a Module, &'a ModuleName)> {
+    app.modules.iter().zip(&program.names).find(|(module, _)| module.name == name)
 }
 
 /// Returns the reader of each method's key. A module that is not sharded has keys if its `.proto` file names them.

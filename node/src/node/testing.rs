@@ -38,19 +38,35 @@ pub fn encode_all_calls(app: &mut App) {
     }
 }
 
+/// The reasons why a module or a resource can't be replaced.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplaceError {
+    /// No module has all of these services.
+    #[error("no module of the program serves {}", .0.join(" and "))]
+    NoModule(Vec<String>),
+    /// The fake lacks a service of the module.
+    #[error("module `{module}` also serves {service}; fake all of it with `outpost::services(a).and(b)`")]
+    MissingService {
+        /// The module.
+        module: String,
+        /// The service that the fake lacks.
+        service: String,
+    },
+    /// No resource has this type.
+    #[error("the program provides no `{0}`")]
+    NoResource(&'static str),
+}
+
 /// Replaces the module that has these services.
 ///
 /// # Errors
 /// No module has exactly these services.
-pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), String> {
+pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), ReplaceError> {
     let services: Vec<String> = S::names().into_iter().map(str::to_owned).collect();
     let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
-    let module = module.ok_or_else(|| format!("no module of the program serves {}", services.join(" and ")))?;
+    let module = module.ok_or_else(|| ReplaceError::NoModule(services.clone()))?;
     if let Some(other) = module.services.iter().find(|service| !services.contains(service)) {
-        return Err(format!(
-            "module `{}` also serves {other}; fake all of it with `outpost::services(a).and(b)`",
-            module.name
-        ));
+        return Err(ReplaceError::MissingService { module: module.name.clone(), service: other.clone() });
     }
     module.fake(servers);
     Ok(())
@@ -60,8 +76,8 @@ pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(
 ///
 /// # Errors
 /// The program provides no resource of this type.
-pub fn provide<T: Send + Sync + 'static>(app: &mut App, value: Arc<T>) -> Result<(), String> {
+pub fn provide<T: Send + Sync + 'static>(app: &mut App, value: Arc<T>) -> Result<(), ReplaceError> {
     let provider = app.providers.iter_mut().find(|provider| provider.output.0 == TypeId::of::<T>());
-    provider.ok_or_else(|| format!("the program provides no `{}`", type_name::<T>()))?.replace(value);
+    provider.ok_or(ReplaceError::NoResource(type_name::<T>()))?.replace(value);
     Ok(())
 }

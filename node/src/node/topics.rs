@@ -62,8 +62,7 @@ fn last_loss(state: &State) -> Option<u64> {
 
 /// Follows one node, again and again. Never returns.
 async fn follow(hub: Arc<Hub>, view: View, links: Arc<Links>, node: NodeId) {
-    let hosts = || view.log.state().borrow().assignments.values().any(|it| it.hosts().contains(&&node));
-    let mut may_send = hosts();
+    let mut may_send = hosts_modules(&view, &node);
     loop {
         let address = view.members.borrow().get(&node).map(|member| member.address);
         if let Some(address) = address
@@ -72,9 +71,13 @@ async fn follow(hub: Arc<Hub>, view: View, links: Arc<Links>, node: NodeId) {
             tracing::debug!(peer_node_id = %node, error = status.message(), "can't follow the node's live topics");
         }
         // A node that can't be reached may send until it has lost its modules, and may never come back to tell so.
-        if std::mem::replace(&mut may_send, hosts()) && !may_send {
+        if std::mem::replace(&mut may_send, hosts_modules(&view, &node)) && !may_send {
             hub.tell_gap();
         }
         sleep(RETRY_AFTER).await;
     }
+}
+
+fn hosts_modules(view: &View, node: &NodeId) -> bool {
+    view.log.state().borrow().assignments.values().any(|assignment| assignment.hosts().contains(&node))
 }

@@ -89,11 +89,13 @@ impl Durations {
 
     /// Returns the count of each bucket, and the sum of all durations.
     pub(crate) fn counts(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
-        let sum = |of: &dyn Fn(&Spread) -> &AtomicU64| -> u64 {
-            self.0.iter().map(|line| of(&line.0).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
-        };
-        let buckets = std::array::from_fn(|bucket| sum(&|spread| &spread.buckets[bucket]));
-        (buckets, Duration::from_nanos(sum(&|spread| &spread.sum_ns)))
+        let buckets = std::array::from_fn(|bucket| self.sum(|spread| &spread.buckets[bucket]));
+        (buckets, Duration::from_nanos(self.sum(|spread| &spread.sum_ns)))
+    }
+
+    /// Adds up one counter over all lines.
+    fn sum(&self, counter: impl Fn(&Spread) -> &AtomicU64) -> u64 {
+        self.0.iter().map(|line| counter(&line.0).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 use http::{Extensions, HeaderMap};
 use opentelemetry::{
     Context, KeyValue, TraceId,
-    trace::{self, SpanBuilder, SpanKind, TraceContextExt as _},
+    trace::{self, SpanBuilder, SpanKind, SpanRef, TraceContextExt as _},
 };
 use outpost_proto::{
     codes,
@@ -119,7 +119,10 @@ impl CallStart<'_> {
     #[inline]
     pub(super) fn if_needed(self, callee: impl FnOnce() -> Callee) -> Option<Arc<Observation>> {
         let trace = self.trace();
-        (trace.is_some() || !self.module.layers.is_empty()).then(|| self.begin(trace, None, callee))
+        if trace.is_none() && self.module.layers.is_empty() {
+            return None;
+        }
+        Some(self.begin(trace, None, callee))
     }
 
     /// Observes the call of a handle. The sample counts only if the call is direct.
@@ -146,15 +149,16 @@ impl CallStart<'_> {
             _ if callee == Some(Callee::Here) => SpanKind::Internal,
             _ => SpanKind::Client,
         };
-        let span = trace.as_mut().and_then(|trace| {
-            let span =
+        let mut span = None;
+        if let Some(trace) = &mut trace {
+            let started =
                 trace.start(|| SpanBuilder::from_name(path.trim_start_matches('/').to_owned()).with_kind(kind.clone()));
             // The sample of direct calls must not change what a module sees.
-            if span.is_some() || sample.is_none() {
+            if started.is_some() || sample.is_none() {
                 trace.write(headers);
             }
-            trace.recorded().zip(span)
-        });
+            span = trace.recorded().zip(started);
+        }
         let held = trace.map(|trace| BaggageGuard::traced(baggage, trace)).or_else(|| BaggageGuard::again(baggage));
         let notes = Mutex::new(Notes { code: Code::Cancelled, place: None, entered: Vec::new() });
         Arc::new(Observation {
@@ -258,31 +262,38 @@ impl Observation {
     /// Ends the span, with the names of OpenTelemetry's semantic conventions 1.45.
     fn end_span(&self, span: &Context, Notes { code, place, .. }: &Notes) {
         let span = span.span();
-        let text = |key, value: &str| span.set_attribute(KeyValue::new(key, value.to_owned()));
         let method = self.path.trim_start_matches('/');
         if !web::is_service(method) {
-            text("rpc.system.name", "grpc");
-            text("rpc.method", method);
-            text("rpc.status_code", codes::name(*code));
+            set_text(&span, "rpc.system.name", "grpc");
+            set_text(&span, "rpc.method", method);
+            set_text(&span, "rpc.status_code", codes::name(*code));
         }
         if codes::is_fault(*code) || *code != Code::Ok && self.kind == SpanKind::Client {
-            text("error.type", codes::name(*code));
+            set_text(&span, "error.type", codes::name(*code));
             span.set_status(trace::Status::error(codes::name(*code)));
         }
         if self.callee == Some(Callee::Foreign) {
-            text("outpost.route", "external");
+            set_text(&span, "outpost.route", "external");
             return span.end();
         }
-        text("outpost.module", self.module.name.as_str());
+        set_text(&span, "outpost.module", self.module.name.as_str());
         let waited = place.as_ref().map_or_else(|| self.began.elapsed(), |place| place.waited);
         span.set_attribute(KeyValue::new("outpost.wait_us", waited.as_micros() as i64));
         if let Some(Visit { route, shard, epoch, .. }) = place {
-            text("outpost.route", route);
-            span.set_attributes(epoch.map(|epoch| KeyValue::new("outpost.epoch", epoch.0.cast_signed())));
-            span.set_attributes(shard.is_shard().then(|| KeyValue::new("outpost.shard", shard.to_string())));
+            set_text(&span, "outpost.route", route);
+            if let Some(epoch) = epoch {
+                span.set_attribute(KeyValue::new("outpost.epoch", epoch.0.cast_signed()));
+            }
+            if shard.is_shard() {
+                set_text(&span, "outpost.shard", shard.as_str());
+            }
         }
         span.end();
     }
+}
+
+fn set_text(span: &SpanRef<'_>, key: &'static str, value: &str) {
+    span.set_attribute(KeyValue::new(key, value.to_owned()));
 }
 
 impl Drop for Observation {
@@ -290,8 +301,9 @@ impl Drop for Observation {
         let elapsed = self.began.elapsed();
         let notes = self.notes.lock();
         for interceptor in notes.entered.iter().rev() {
-            let after = || self.guarded(|call| interceptor.after(call, notes.code, elapsed));
-            let _ = self.context(CallContext::default()).enter(after);
+            let context = self.context(CallContext::default());
+            // A panic has been logged, and the call is over.
+            let _ = context.enter(|| self.guarded(|call| interceptor.after(call, notes.code, elapsed)));
         }
         if let Some(Sample { series, weight, unary }) = &self.sample
             && let Some(Visit { locality: Locality::Direct, .. }) = &notes.place

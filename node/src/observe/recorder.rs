@@ -113,7 +113,9 @@ impl CallRecorder {
 
     /// Notes the answer of a web module. The call then counts in the series of its route, if it has one.
     pub(crate) fn answered(&mut self, page: Page<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
-        if let Some(series) = page.route.filter(|_| self.series.is_some()).and_then(series) {
+        if self.series.is_some()
+            && let Some(series) = page.route.and_then(series)
+        {
             self.series = Some(series);
         }
         if let Some(observation) = &self.location.observation {
@@ -150,7 +152,10 @@ impl CallRecorder {
                 endings.durations.count(took);
             }
         }
-        if let Some(took) = took.filter(|_| here && self.origin == Origin::Node) {
+        if here
+            && self.origin == Origin::Node
+            && let Some(took) = took
+        {
             counts.served.count(took);
         }
         let observation = self.location.observation.take();
@@ -161,7 +166,9 @@ impl CallRecorder {
                 stats.took(took, 1, observation.as_ref().and_then(|it| it.trace()));
             }
         }
-        if let Some(observation) = observation.filter(|_| self.reports) {
+        if self.reports
+            && let Some(observation) = observation
+        {
             observation.outcome(code);
         }
     }

@@ -58,8 +58,8 @@ impl Acceptor {
             files.extend(revocations.map(|path| File::new("ingress.tls.client_revocations", path)));
         }
         let required = settings.client_certificates == ClientCertificates::Required;
-        let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_clients(files, contents, required);
-        let config = FileValue::load(files, build)?.due(3, |config| config.clients.as_ref()?.lists_due);
+        let config = FileValue::load(files, move |files, contents| tls::for_clients(files, contents, required))?;
+        let config = config.due(3, |config| config.clients.as_ref()?.lists_due);
         Ok(Self(Kind::Clients(Arc::new(config))))
     }
 

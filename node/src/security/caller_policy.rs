@@ -13,10 +13,38 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use outpost_proto::id::ModuleName;
+use outpost_proto::{id::ModuleName, text::names};
 use serde::Deserialize;
 
 use super::client::Client;
+
+/// The reason why a policy can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PolicyError {
+    #[error("{}", .0.to_string().trim_end())]
+    Toml(toml::de::Error),
+    #[error("it asks for tokens, and nothing says how they are checked (`callers.tokens`)")]
+    TokensNotConfigured,
+    #[error("it asks for certificates, and clients are asked for none (`ingress.tls.client_authorities`)")]
+    CertificatesNotConfigured,
+    #[error("there is no module `{module}`; the modules are: {}", names(.known))]
+    UnknownModule { module: ModuleName, known: Vec<ModuleName> },
+    #[error("module `{module}` serves no `{service}`, but {}", .known.join(", "))]
+    UnknownService { module: ModuleName, service: String, known: Vec<String> },
+}
+
+/// The reason why a client pattern or a method in a policy is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("`{0}`: a `*` can only be at the end")]
+    MisplacedWildcard(String),
+    #[error("a name is missing after the colon")]
+    MissingName,
+    #[error("`{0}` names no clients; write anyone, token, token:SUBJECT, scope:NAME, certificate or certificate:NAME")]
+    Clients(String),
+    #[error("`{0}` is no method; write package.Service/Method")]
+    Method(String),
+}
 
 /// The clients that a policy names.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -40,13 +68,13 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, PatternError> {
         let (begin, begins) = text.strip_suffix('*').map_or((text, false), |begin| (begin, true));
         if begin.contains('*') {
-            return Err(format!("`{text}`: a `*` can only be at the end"));
+            return Err(PatternError::MisplacedWildcard(text.to_owned()));
         }
         if begin.is_empty() {
-            return Err("a name is missing after the colon".to_owned());
+            return Err(PatternError::MissingName);
         }
         Ok(Self { text: begin.to_owned(), begins })
     }
@@ -57,9 +85,9 @@ impl Name {
 }
 
 impl TryFrom<String> for ClientPattern {
-    type Error = String;
+    type Error = PatternError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, PatternError> {
         let (kind, name) = text.split_once(':').map_or((&*text, None), |(kind, name)| (kind, Some(name)));
         let name = name.map(Name::parse).transpose()?;
         match (kind, name) {
@@ -67,25 +95,28 @@ impl TryFrom<String> for ClientPattern {
             ("token", name) => Ok(Self::Token(name)),
             ("scope", Some(name)) => Ok(Self::Scope(name)),
             ("certificate", name) => Ok(Self::Certificate(name)),
-            _ => Err(format!(
-                "`{text}` names no clients; write anyone, token, token:SUBJECT, scope:NAME, certificate or \
-                 certificate:NAME"
-            )),
+            _ => Err(PatternError::Clients(text)),
         }
     }
 }
 
 impl ClientPattern {
     fn includes(&self, client: Option<&Client>) -> bool {
-        let fits = |name: &Option<Name>, shown: &str| name.as_ref().is_none_or(|name| name.is(shown));
         let token = client.and_then(Client::token);
         match self {
             Self::Anyone => true,
-            Self::Token(name) => token.is_some_and(|token| fits(name, token.subject())),
+            Self::Token(name) => token.is_some_and(|token| matches(name.as_ref(), token.subject())),
             Self::Scope(name) => token.is_some_and(|token| token.scopes().iter().any(|scope| name.is(scope))),
-            Self::Certificate(name) => client.and_then(Client::certificate).is_some_and(|shown| fits(name, shown)),
+            Self::Certificate(name) => {
+                client.and_then(Client::certificate).is_some_and(|shown| matches(name.as_ref(), shown))
+            }
         }
     }
+}
+
+/// Returns whether a client's name matches a pattern. A pattern without a name matches every client.
+fn matches(pattern: Option<&Name>, shown: &str) -> bool {
+    pattern.is_none_or(|pattern| pattern.is(shown))
 }
 
 /// The callers of a module, or of one of its methods.
@@ -120,14 +151,14 @@ struct Rules {
 struct Method(String);
 
 impl TryFrom<String> for Method {
-    type Error = String;
+    type Error = PatternError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, PatternError> {
         match text.split_once('/') {
             Some((service, method)) if !service.is_empty() && !method.is_empty() && !method.contains('/') => {
                 Ok(Self(text))
             }
-            _ => Err(format!("`{text}` is no method; write package.Service/Method")),
+            _ => Err(PatternError::Method(text)),
         }
     }
 }
@@ -145,6 +176,18 @@ struct Rule {
     methods: HashMap<String, Callers>,
 }
 
+impl From<Rules> for Rule {
+    fn from(Rules { clients, modules, methods }: Rules) -> Self {
+        let all = Callers { clients, modules };
+        let methods = methods.into_iter().map(|(Method(method), said)| {
+            let clients = said.clients.or_else(|| all.clients.clone());
+            let modules = said.modules.or_else(|| all.modules.clone());
+            (format!("/{method}"), Callers { clients, modules })
+        });
+        Self { methods: methods.collect(), all }
+    }
+}
+
 /// The policy's answer about a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -159,19 +202,9 @@ impl Policy {
     ///
     /// # Errors
     /// A description of the problem, and where it is.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let read: BTreeMap<ModuleName, Rules> =
-            toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
-        let rule = |Rules { clients, modules, methods }| {
-            let all = Callers { clients, modules };
-            let methods = methods.into_iter().map(|(Method(method), said)| {
-                let clients = said.clients.or_else(|| all.clients.clone());
-                let modules = said.modules.or_else(|| all.modules.clone());
-                (format!("/{method}"), Callers { clients, modules })
-            });
-            Rule { methods: methods.collect(), all }
-        };
-        Ok(Self { modules: read.into_iter().map(|(module, rules)| (module, rule(rules))).collect() })
+    pub(crate) fn parse(text: &str) -> Result<Self, PolicyError> {
+        let read: BTreeMap<ModuleName, Rules> = toml::from_str(text).map_err(PolicyError::Toml)?;
+        Ok(Self { modules: read.into_iter().map(|(module, rules)| (module, Rule::from(rules))).collect() })
     }
 
     /// Returns the modules that the policy names, as called or as calling.
@@ -349,7 +382,7 @@ mod tests {
             ("[orders]\nmodules = [\"No Module\"]", "line 2"),
             ("orders", "line 1"),
         ] {
-            let error = Policy::parse(text).unwrap_err();
+            let error = Policy::parse(text).unwrap_err().to_string();
             assert!(error.contains(part), "{part} in {error}");
         }
     }

@@ -17,11 +17,11 @@ use std::{
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, header};
-use outpost_proto::{id::ModuleName, text::names};
+use outpost_proto::id::ModuleName;
 
 use super::{
     TrustError,
-    caller_policy::{Policy, Verdict},
+    caller_policy::{Policy, PolicyError, Verdict},
     client::Client,
     files::{File, FileFollower, FileValue},
     tokens::{BadToken, Tokens},
@@ -126,9 +126,10 @@ impl CallPolicy {
         let tokens = settings.tokens.is_some();
         let policy = settings.policy.as_ref().map(|path| {
             FileValue::load(vec![File::new("callers.policy", path)], move |files, contents| {
-                let policy = Policy::parse(&String::from_utf8_lossy(&contents[0]));
-                let policy = policy.and_then(|policy| fits(&policy, &known, tokens, certificates).map(|()| policy));
-                policy.map_err(|problem| files[0].unusable(problem))
+                let text = String::from_utf8_lossy(&contents[0]);
+                let policy = Policy::parse(&text).map_err(|error| files[0].unusable(error))?;
+                fits(&policy, &known, tokens, certificates).map_err(|error| files[0].unusable(error))?;
+                Ok(policy)
             })
         });
         let tokens = settings.tokens.clone().map(|tokens| {
@@ -162,7 +163,10 @@ impl CallPolicy {
             self.admits(module, path, client.as_deref())?;
             Ok(client)
         });
-        admitted.inspect_err(|refused| self.count_refusal(refused))
+        if let Err(refused) = &admitted {
+            self.count_refusal(refused);
+        }
+        admitted
     }
 
     /// Counts a refused call in the metrics.
@@ -187,17 +191,16 @@ impl CallPolicy {
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
     ) -> Result<Option<Arc<Client>>, CallDenial> {
-        let now = || Duration::from_millis(clock::wall().0);
         // A connection may outlast its certificate, so each call checks the time.
         if certified.is_some_and(|certified| certified.expires <= now()) {
             return Err(CallDenial::Expired);
         }
         let certified = certified.map(|certified| &certified.client);
-        let token = match &self.0.tokens {
-            None => None,
-            Some(tokens) => {
-                let shown = bearer(headers).and_then(|it| it.map(|token| tokens.now().check(token, now())).transpose());
-                shown.or_else(|bad| self.unless_audited(bad.into(), "", ToString::to_string).map(|()| None))?
+        let token = match self.token(headers) {
+            Ok(token) => token,
+            Err(bad) => {
+                self.unless_audited(bad.into(), "", ToString::to_string)?;
+                None
             }
         };
         Ok(match (certified, token) {
@@ -208,6 +211,13 @@ impl CallPolicy {
             (Some(certified), None) => Some(Arc::clone(certified)),
             (None, token) => token,
         })
+    }
+
+    /// Returns the client that the bearer token identifies, if there is a token and this node checks tokens.
+    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<Client>>, BadToken> {
+        let Some(tokens) = &self.0.tokens else { return Ok(None) };
+        let Some(token) = bearer(headers)? else { return Ok(None) };
+        tokens.now().check(token, now()).map(Some)
     }
 
     /// Checks that a client may call a public method.
@@ -295,7 +305,11 @@ impl CallPolicy {
     #[cold]
     fn refuse_module(&self, from: &ModuleName, module: &ModuleName, path: &str, why: String) -> Result<(), CallDenial> {
         let refused = CallDenial::Module { from: from.clone(), module: module.clone(), why };
-        self.unless_audited(refused, path, |_| format!("{from} {module}")).inspect_err(|it| self.count_refusal(it))
+        let admitted = self.unless_audited(refused, path, |_| format!("{from} {module}"));
+        if let Err(refused) = &admitted {
+            self.count_refusal(refused);
+        }
+        admitted
     }
 
     /// Returns a denial as an error, except in audit mode. There, denials are counted, and logged once for each
@@ -330,6 +344,11 @@ impl CallPolicy {
     }
 }
 
+/// Returns the time since 1970.
+fn now() -> Duration {
+    Duration::from_millis(clock::wall().0)
+}
+
 #[cold]
 fn count(counts: &[AtomicU64; CallDenial::REASONS.len()], refused: &CallDenial) {
     counts[refused.reason()].fetch_add(1, Ordering::Relaxed);
@@ -342,21 +361,20 @@ pub(crate) fn fits(
     known: &BTreeMap<ModuleName, Vec<String>>,
     tokens: bool,
     certificates: bool,
-) -> Result<(), String> {
+) -> Result<(), PolicyError> {
     if policy.asks_for_tokens() && !tokens {
-        return Err("it asks for tokens, and nothing says how they are checked (`callers.tokens`)".to_owned());
+        return Err(PolicyError::TokensNotConfigured);
     }
     if policy.asks_for_certificates() && !certificates {
-        return Err(
-            "it asks for certificates, and clients are asked for none (`ingress.tls.client_authorities`)".to_owned()
-        );
+        return Err(PolicyError::CertificatesNotConfigured);
     }
     for module in policy.modules() {
         let Some(services) = known.get(module) else {
-            return Err(format!("there is no module `{module}`; the modules are: {}", names(known.keys())));
+            return Err(PolicyError::UnknownModule { module: module.clone(), known: known.keys().cloned().collect() });
         };
         if let Some(service) = policy.services(module).find(|service| !services.iter().any(|known| known == service)) {
-            return Err(format!("module `{module}` serves no `{service}`, but {}", services.join(", ")));
+            let service = service.to_owned();
+            return Err(PolicyError::UnknownService { module: module.clone(), service, known: services.clone() });
         }
     }
     Ok(())

@@ -26,20 +26,16 @@ impl TrustSummary {
     pub(crate) fn of(trust: &NodeTls, seal: Option<&GossipKeys>, followed: &[Arc<dyn FileFollower>]) -> Self {
         /// The most characters of a problem that other nodes see. The node's own log has the rest.
         const MAX_LENGTH: usize = 300;
-        let since = |time: Duration| Timestamp(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let current = trust.credentials.as_ref().map(|credentials| credentials.current());
         let problem = followed.iter().find_map(|files| files.fault());
-        let half = |seal: &GossipKeys| match seal.plain {
-            PlainGossip::Refuse => None,
-            PlainGossip::Accept => Some("gossip that is not sealed is read too (`trust.plain_gossip`)".to_owned()),
-            PlainGossip::Send => Some("gossip is sent as it is, not sealed (`trust.plain_gossip`)".to_owned()),
-        };
         let problem = problem.map(|problem| format!("can't use changed files: {problem}"));
         let problem = problem.or_else(|| followed.iter().find_map(|files| files.overdue()));
-        let problem = problem.or_else(|| seal.and_then(half)).map(|problem| problem.chars().take(MAX_LENGTH).collect());
+        let problem = problem
+            .or_else(|| plain_gossip_warning(seal?.plain))
+            .map(|problem| problem.chars().take(MAX_LENGTH).collect());
         Self {
-            expires: current.as_ref().map(|current| since(current.expires)).unwrap_or_default(),
-            renew: current.as_ref().map(|current| since(current.renew)).unwrap_or_default(),
+            expires: current.as_ref().map(|current| timestamp(current.expires)).unwrap_or_default(),
+            renew: current.as_ref().map(|current| timestamp(current.renew)).unwrap_or_default(),
             problem,
             keys: seal.map(|seal| seal.ring().ids().map(|id| id.to_string()).collect()).unwrap_or_default(),
         }
@@ -57,5 +53,18 @@ impl TrustSummary {
         }
         problems.extend(self.problem.iter().map(|problem| format!("node `{node}`: {problem}")));
         problems
+    }
+}
+
+fn timestamp(since_1970: Duration) -> Timestamp {
+    Timestamp(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Returns a warning if a node with gossip keys still accepts or sends unencrypted gossip.
+fn plain_gossip_warning(plain: PlainGossip) -> Option<String> {
+    match plain {
+        PlainGossip::Refuse => None,
+        PlainGossip::Accept => Some("gossip that is not sealed is read too (`trust.plain_gossip`)".to_owned()),
+        PlainGossip::Send => Some("gossip is sent as it is, not sealed (`trust.plain_gossip`)".to_owned()),
     }
 }

@@ -119,30 +119,35 @@ fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentia
     let mut all = ExternalCredentials::default();
     let mut chain = Vec::new();
     for (file, content) in files.iter().zip(contents) {
-        let unusable = |problem: &dyn ToString| file.unusable(problem.to_string());
-        let certificates = || {
-            let read = CertificateDer::pem_slice_iter(content).collect::<Result<Vec<_>, _>>();
-            read.ok().filter(|read| !read.is_empty()).ok_or_else(|| unusable(&"there is no certificate in PEM"))
-        };
         match file.key {
             AUTHORITIES => {
                 let mut roots = RootCertStore::empty();
-                certificates()?.into_iter().try_for_each(|root| roots.add(root)).map_err(|error| unusable(&error))?;
+                for root in certificates(file, content)? {
+                    roots.add(root).map_err(|error| file.unusable(error))?;
+                }
                 all.roots = Some(Arc::new(roots));
             }
-            CERTIFICATE => chain = certificates()?,
+            CERTIFICATE => chain = certificates(file, content)?,
             KEY => {
-                let key =
-                    PrivateKeyDer::from_pem_slice(content).map_err(|_| unusable(&"there is no private key in PEM"))?;
+                let key = PrivateKeyDer::from_pem_slice(content)
+                    .map_err(|_| file.unusable("there is no private key in PEM"))?;
                 let own = CertifiedKey::from_der(chain.clone(), key, &aws_lc_rs::default_provider());
-                all.own = Some(Arc::new(own.map_err(|error| unusable(&error))?));
+                all.own = Some(Arc::new(own.map_err(|error| file.unusable(error))?));
             }
             _ => {
                 let token = Some(content.trim_ascii()).filter(|token| !token.is_empty());
                 let value = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", token].concat()).ok());
-                all.token.insert(value.ok_or_else(|| unusable(&"a token is one line of text"))?).set_sensitive(true);
+                all.token
+                    .insert(value.ok_or_else(|| file.unusable("a token is one line of text"))?)
+                    .set_sensitive(true);
             }
         }
     }
     Ok(all)
+}
+
+/// Parses the certificates of a PEM file, which must have at least one.
+fn certificates(file: &File, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+    let read = CertificateDer::pem_slice_iter(content).collect::<Result<Vec<_>, _>>();
+    read.ok().filter(|read| !read.is_empty()).ok_or_else(|| file.unusable("there is no certificate in PEM"))
 }

@@ -45,21 +45,27 @@ impl File {
     }
 
     /// Returns the error that the file's content can't be used.
-    pub(crate) fn unusable(&self, problem: String) -> TrustError {
-        TrustError::Unusable { key: self.key, path: self.path.clone(), problem }
+    pub(crate) fn unusable(&self, problem: impl fmt::Display) -> TrustError {
+        TrustError::Unusable { key: self.key, path: self.path.clone(), problem: problem.to_string() }
     }
 
     fn read(&self) -> Result<Vec<u8>, TrustError> {
-        let read = || {
-            if fs::metadata(&self.path)?.len() > MAX_SIZE {
-                return Err(io::Error::other("it is larger than 4 MiB"));
-            }
-            let content = fs::read(&self.path)?;
-            // Some editors on Windows write a byte order mark.
-            Ok(content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content).to_vec())
-        };
-        read().map_err(|error| TrustError::Unreadable { key: self.key, path: self.path.clone(), error })
+        read_limited(&self.path).map_err(|error| TrustError::Unreadable {
+            key: self.key,
+            path: self.path.clone(),
+            error,
+        })
     }
+}
+
+/// Reads a file of at most [`MAX_SIZE`] bytes.
+fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    if fs::metadata(path)?.len() > MAX_SIZE {
+        return Err(io::Error::other("it is larger than 4 MiB"));
+    }
+    let content = fs::read(path)?;
+    // Some editors on Windows write a byte order mark.
+    Ok(content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content).to_vec())
 }
 
 type Build<T> = Box<dyn Fn(&[File], &[Vec<u8>]) -> Result<T, TrustError> + Send + Sync>;
@@ -201,7 +207,9 @@ impl<T: Send + Sync> FileFollower for FileValue<T> {
         self.look();
         let overdue = self.overdue();
         let told = &mut self.read.lock().overdue;
-        if let Some(overdue) = overdue.as_ref().filter(|_| !*told) {
+        if let Some(overdue) = &overdue
+            && !*told
+        {
             tracing::warn!("{overdue}");
         }
         *told = overdue.is_some();
@@ -215,11 +223,11 @@ impl<T: Send + Sync> FileFollower for FileValue<T> {
         let (file, due) = self.due?;
         let file = self.files.get(file)?;
         let due = due(&self.now())?;
-        let overdue = due <= Duration::from_millis(clock::wall().0);
-        overdue.then(|| {
-            let path = file.path.display();
-            format!("{path} (`{}`) should have been replaced by something newer by now; it stays in force", file.key)
-        })
+        if due > Duration::from_millis(clock::wall().0) {
+            return None;
+        }
+        let path = file.path.display();
+        Some(format!("{path} (`{}`) should have been replaced by something newer by now; it stays in force", file.key))
     }
 }
 

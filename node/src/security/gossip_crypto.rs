@@ -119,6 +119,7 @@ impl Head {
     /// Reads a header. Returns it with the bytes that follow.
     fn read(opened: &[u8]) -> Option<(Self, &[u8])> {
         let (mut head, piece) = opened.split_at_checked(HEAD)?;
+        // The fields are in wire order, and add up to `HEAD` bytes, so the getters can't panic.
         let head = Self {
             boot: head.get_u64().to_be_bytes(),
             counter: head.get_u64(),
@@ -348,10 +349,14 @@ impl Boot {
         let words = usize::try_from(by / 64).unwrap_or(usize::MAX);
         let bits = (by % 64) as u32;
         for at in (0..self.seen.len()).rev() {
-            let from = |back: usize| at.checked_sub(back).map_or(0, |at| self.seen[at]);
-            let low = if bits == 0 { 0 } else { from(words.saturating_add(1)) >> (64 - bits) };
-            self.seen[at] = from(words) << bits | low;
+            let low = if bits == 0 { 0 } else { self.word_before(at, words.saturating_add(1)) >> (64 - bits) };
+            self.seen[at] = self.word_before(at, words) << bits | low;
         }
+    }
+
+    /// Returns the word of the window that is `distance` places before the word `at`, or 0 if there is none.
+    fn word_before(&self, at: usize, distance: usize) -> u64 {
+        at.checked_sub(distance).map_or(0, |at| self.seen[at])
     }
 }
 
@@ -388,7 +393,10 @@ impl Opener {
     /// # Errors
     /// The reason why the datagram is dropped.
     pub(crate) fn open(&mut self, ring: &Ring, datagram: &[u8], now: u64) -> Result<Option<PlainMessage>, DropReason> {
-        let rest = datagram.strip_prefix(&MAGIC).filter(|_| datagram.len() <= MAX_SIZE).ok_or(DropReason::NotSealed)?;
+        if datagram.len() > MAX_SIZE {
+            return Err(DropReason::NotSealed);
+        }
+        let rest = datagram.strip_prefix(&MAGIC).ok_or(DropReason::NotSealed)?;
         let (id, rest) = rest.split_first_chunk::<4>().ok_or(DropReason::NotSealed)?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE>().ok_or(DropReason::NotSealed)?;
         let id = KeyId(*id);
@@ -425,8 +433,11 @@ impl Opener {
             return Err(DropReason::TooMany);
         }
         let pieces = usize::from(head.pieces);
-        let empty = || PartialMessage { since: now, bytes: pieces * SLOT, pieces: vec![None; pieces] };
-        let partial = boot.partial.entry(head.message).or_insert_with(empty);
+        let partial = boot.partial.entry(head.message).or_insert_with(|| PartialMessage {
+            since: now,
+            bytes: pieces * SLOT,
+            pieces: vec![None; pieces],
+        });
         let slot = partial.pieces.get_mut(usize::from(head.piece)).filter(|slot| slot.is_none());
         // The sender has sent this piece before, or contradicts itself about the number of pieces.
         let Some(slot) = slot else { return Err(DropReason::NotAuthentic) };
@@ -436,12 +447,10 @@ impl Opener {
         if partial.pieces.iter().any(Option::is_none) {
             return Ok(None);
         }
-        let whole = boot.partial.remove(&head.message).map(|partial| {
-            self.waiting -= partial.bytes;
-            let message = partial.pieces.into_iter().flatten().flatten().collect();
-            PlainMessage { from: head.from, message }
-        });
-        Ok(whole)
+        let Some(whole) = boot.partial.remove(&head.message) else { return Ok(None) };
+        self.waiting -= whole.bytes;
+        let message = whole.pieces.into_iter().flatten().flatten().collect();
+        Ok(Some(PlainMessage { from: head.from, message }))
     }
 
     /// Forgets incomplete messages and boots whose time is over.

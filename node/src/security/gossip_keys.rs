@@ -30,7 +30,7 @@ impl GossipKeys {
         warn_if_open(&files[0]);
         let keys = FileValue::load(files, |files, contents| {
             let text = String::from_utf8_lossy(&contents[0]);
-            let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error.to_string()))?;
+            let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error))?;
             Ok(Ring::new(&keys))
         })?;
         Ok(Some(Self { keys: Arc::new(keys), plain: settings.plain_gossip, datagrams: Arc::default() }))

@@ -62,8 +62,9 @@ impl NodeTls {
         warn_if_open(&files[1]);
         let cluster = cluster.to_owned();
         let node = settings.node.name.clone();
-        let build = move |files: &[File], contents: &[Vec<u8>]| tls::for_node(files, contents, &cluster, node.as_str());
-        let credentials = FileValue::load(files, build)?.due(3, Credentials::lists_due);
+        let credentials =
+            FileValue::load(files, move |files, contents| tls::for_node(files, contents, &cluster, node.as_str()))?;
+        let credentials = credentials.due(3, Credentials::lists_due);
         Ok(Self { credentials: Some(Arc::new(credentials)), switch: None })
     }
 

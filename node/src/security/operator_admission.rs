@@ -1,6 +1,6 @@
 //! Admits operators to the admin API.
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     error::TrustError,
@@ -25,20 +25,13 @@ impl OperatorAdmission {
     /// An unusable file. Without certificates, a file in which no operator has a token is unusable too.
     pub(crate) fn load(settings: &AdminSettings, trust: &NodeTls) -> Result<Self, TrustError> {
         let certificates = trust.credentials.is_some();
-        let build = move |files: &[File], contents: &[Vec<u8>]| {
-            let operators = Operators::parse(&String::from_utf8_lossy(&contents[0]));
-            let operators = operators.map_err(|problem| files[0].unusable(problem))?;
-            match certificates || operators.take_tokens() {
-                true => Ok(operators),
-                false => Err(files[0].unusable(
-                    "without certificates (`trust.certificate`), operators say who they are by tokens, and none has one; \
-                     give one a `token_sha256`, which `outpost token generate` prints"
-                        .to_owned(),
-                )),
-            }
-        };
-        let load = |path: &PathBuf| FileValue::load(vec![File::new("admin.operators", path)], build);
-        let known = settings.operators.as_ref().map(load).transpose()?.map(Arc::new);
+        let mut known = None;
+        if let Some(path) = &settings.operators {
+            let files = vec![File::new("admin.operators", path)];
+            let operators =
+                FileValue::load(files, move |files, contents| parse(&files[0], &contents[0], certificates))?;
+            known = Some(Arc::new(operators));
+        }
         Ok(Self { named: certificates || known.is_some(), known })
     }
 
@@ -62,4 +55,16 @@ impl OperatorAdmission {
     pub(crate) fn follows(&self) -> Option<Arc<dyn FileFollower>> {
         self.known.clone().map(|known| known as Arc<dyn FileFollower>)
     }
+}
+
+/// Parses the file of operators. Unless the node has `certificates`, some operator needs a token.
+fn parse(file: &File, content: &[u8], certificates: bool) -> Result<Operators, TrustError> {
+    let operators = Operators::parse(&String::from_utf8_lossy(content)).map_err(|error| file.unusable(error))?;
+    if !certificates && !operators.take_tokens() {
+        return Err(file.unusable(
+            "without certificates (`trust.certificate`), operators say who they are by tokens, and none has one; \
+             give one a `token_sha256`, which `outpost token generate` prints",
+        ));
+    }
+    Ok(operators)
 }

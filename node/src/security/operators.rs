@@ -20,7 +20,7 @@ use std::{
 
 use outpost_identity::{
     is_segment,
-    token::{PREFIX, Token, TokenHash},
+    token::{BadHash, PREFIX, Token, TokenHash},
 };
 use outpost_proto::{
     id::{BadTimestamp, ModuleName, Timestamp},
@@ -104,14 +104,35 @@ struct KnownToken {
 
 impl KnownToken {
     /// Parses `HASH`, or `HASH until TIME`. Errors show nothing of the text: it may be part of a token.
-    fn parse(text: &str, operator: &str) -> Result<Self, String> {
+    fn parse(text: &str, operator: &str) -> Result<Self, OperatorsError> {
         let (hash, until) = text.split_once(" until ").map_or((text, None), |(hash, until)| (hash, Some(until)));
         let characters = hash.chars().count();
-        let hash = hash.parse().map_err(|error| format!("{error}; this has {characters} characters"))?;
+        let hash =
+            hash.parse().map_err(|error| OperatorsError::Hash { name: operator.to_owned(), error, characters })?;
         let until = until.map(str::parse).transpose();
-        let until = until.map_err(|error: BadTimestamp| format!("what comes after `until` is {error}"))?;
+        let until = until.map_err(|error| OperatorsError::Expiry { name: operator.to_owned(), error })?;
         Ok(Self { hash, operator: operator.to_owned(), until })
     }
+}
+
+/// The reason why a file of operators can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OperatorsError {
+    #[error("line {line} has a token in it; write its hash, and replace the token: whoever has read the file has it")]
+    PlainToken { line: usize },
+    #[error("{}", .0.to_string().trim_end())]
+    Toml(toml::de::Error),
+    #[error(
+        "`{0}` can't name an operator, in a certificate or in the audit log; use letters, digits, dashes, dots and \
+         underscores, and 253 at the most"
+    )]
+    Name(String),
+    #[error("token_sha256 of `{name}`: {error}; this has {characters} characters")]
+    Hash { name: String, error: BadHash, characters: usize },
+    #[error("token_sha256 of `{name}`: what comes after `until` is {error}")]
+    Expiry { name: String, error: BadTimestamp },
+    #[error("token_sha256 of `{name}`: {hash} is there twice, for `{other}` too; each token is one operator's")]
+    DuplicateToken { name: String, hash: TokenHash, other: String },
 }
 
 /// The credentials that a caller shows to a node. The type has no `Debug`, since it holds a token.
@@ -180,31 +201,25 @@ impl Operators {
     ///
     /// # Errors
     /// A description of the problem, and where it is.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, OperatorsError> {
         // This check comes first, since errors of TOML quote the line that they are about.
         if let Some(line) = text.lines().position(|line| line.contains(PREFIX)) {
-            return Err(format!(
-                "line {} has a token in it; write its hash, and replace the token: whoever has read the file has it",
-                line + 1
-            ));
+            return Err(OperatorsError::PlainToken { line: line + 1 });
         }
-        let raw: BTreeMap<String, OperatorEntry> =
-            toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
+        let raw: BTreeMap<String, OperatorEntry> = toml::from_str(text).map_err(OperatorsError::Toml)?;
         let mut operators = Self::default();
         for (name, OperatorEntry { scope, modules, token_sha256 }) in raw {
             if !is_segment(&name) {
-                return Err(format!(
-                    "`{name}` can't name an operator, in a certificate or in the audit log; use letters, digits, dashes, \
-                     dots and underscores, and 253 at the most"
-                ));
+                return Err(OperatorsError::Name(name));
             }
             for text in token_sha256 {
-                let known =
-                    KnownToken::parse(&text, &name).map_err(|error| format!("token_sha256 of `{name}`: {error}"))?;
-                if let Some(KnownToken { hash, operator, .. }) = operators.known(known.hash) {
-                    return Err(format!(
-                        "token_sha256 of `{name}`: {hash} is there twice, for `{operator}` too; each token is one operator's"
-                    ));
+                let known = KnownToken::parse(&text, &name)?;
+                if let Some(other) = operators.known(known.hash) {
+                    return Err(OperatorsError::DuplicateToken {
+                        name,
+                        hash: other.hash,
+                        other: other.operator.clone(),
+                    });
                 }
                 operators.tokens.push(known);
             }
@@ -456,7 +471,7 @@ mod tests {
             ),
             (format!("[ci]\nscope = \"read\"\ntoken_sha256 = [\"{hash} till 2027\"]"), "this has 74 characters"),
         ] {
-            let error = Operators::parse(&text).unwrap_err();
+            let error = Operators::parse(&text).unwrap_err().to_string();
             assert!(error.contains(part) && !error.contains("abab"), "{part} in {error}");
         }
     }
@@ -473,7 +488,7 @@ mod tests {
             ("[alice]\nscope = \"read\"\ntoken_sha256 = [\"00\"]", "this has 2 characters"),
             ("alice", "line 1"),
         ] {
-            let error = Operators::parse(text).unwrap_err();
+            let error = Operators::parse(text).unwrap_err().to_string();
             assert!(error.contains(part), "{part} in {error}");
         }
     }

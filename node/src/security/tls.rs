@@ -35,7 +35,7 @@ pub(crate) fn for_clients(
     let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
     let chain = chain.map_err(|error| files[0].unusable(format!("{error}; a chain of certificates is needed")))?;
     if chain.is_empty() {
-        return Err(files[0].unusable("there is no certificate in PEM".to_owned()));
+        return Err(files[0].unusable("there is no certificate in PEM"));
     }
     let expires = mutual::shown(&chain).ok().map(|shown| shown.expires);
     let key = PrivateKeyDer::from_pem_slice(&contents[1])

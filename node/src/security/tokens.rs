@@ -67,12 +67,14 @@ impl Times {
     fn check(self, now: Duration, leeway: Duration) -> Result<(), BadToken> {
         let now = now.as_secs_f64();
         let leeway = leeway.as_secs_f64();
-        match () {
-            // RFC 7519, section 4.1.4: a token is invalid on or after its expiry.
-            () if now >= self.expires + leeway => Err(BadToken::Expired),
-            () if now + leeway < self.not_before => Err(BadToken::NotYet),
-            () => Ok(()),
+        // RFC 7519, section 4.1.4: a token is invalid on or after its expiry.
+        if now >= self.expires + leeway {
+            return Err(BadToken::Expired);
         }
+        if now + leeway < self.not_before {
+            return Err(BadToken::NotYet);
+        }
+        Ok(())
     }
 }
 
@@ -97,6 +99,19 @@ pub(crate) enum BadToken {
     Claims,
     #[error("the token's issuer, subject and scopes are longer than 2 KiB together")]
     TooLong,
+}
+
+/// The reason why a JWK Set can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeySetError {
+    #[error("{0}; a JWK Set is needed: {{\"keys\": [...]}} (RFC 7517)")]
+    Json(serde_json::Error),
+    #[error("it has {0} keys, and {MAX_KEYS} are the most")]
+    TooManyKeys(usize),
+    #[error("none of its keys is for signatures by {}", .algorithms.join(", "))]
+    NoUsableKey { algorithms: Vec<String> },
+    #[error("key {}: {error}", .id.as_deref().unwrap_or("without a name"))]
+    InvalidKey { id: Option<String>, error: jsonwebtoken::errors::Error },
 }
 
 #[derive(Debug, Deserialize)]
@@ -156,22 +171,21 @@ impl Tokens {
     ///
     /// # Errors
     /// A description of the problem.
-    pub(crate) fn new(set: &[u8], settings: &TokenSettings) -> Result<Self, String> {
+    pub(crate) fn new(set: &[u8], settings: &TokenSettings) -> Result<Self, KeySetError> {
         static PROVIDER: Once = Once::new();
         PROVIDER.call_once(|| {
             // This fails if the application has chosen a provider before, which is as good.
             let _ = aws_lc::DEFAULT_PROVIDER.install_default();
         });
-        let set: JwkSet = serde_json::from_slice(set)
-            .map_err(|error| format!("{error}; a JWK Set is needed: {{\"keys\": [...]}} (RFC 7517)"))?;
+        let set: JwkSet = serde_json::from_slice(set).map_err(KeySetError::Json)?;
         if set.keys.len() > MAX_KEYS {
-            return Err(format!("it has {} keys, and {MAX_KEYS} are the most", set.keys.len()));
+            return Err(KeySetError::TooManyKeys(set.keys.len()));
         }
         let algorithms = settings.algorithms.iter().map(|algorithm| by(*algorithm)).collect::<Vec<_>>();
         let keys = set.keys.iter().filter_map(|jwk| Key::of(jwk, &algorithms)).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() {
-            let names: Vec<String> = algorithms.iter().map(|algorithm| format!("{algorithm:?}")).collect();
-            return Err(format!("none of its keys is for signatures by {}", names.join(", ")));
+            let algorithms = algorithms.iter().map(|algorithm| format!("{algorithm:?}")).collect();
+            return Err(KeySetError::NoUsableKey { algorithms });
         }
         Ok(Self {
             keys,
@@ -208,9 +222,7 @@ impl Tokens {
         if !self.algorithms.contains(&header.alg) {
             return Err(BadToken::Algorithm);
         }
-        let named = |key: &&Key| header.kid.is_none() || key.id.is_none() || key.id == header.kid;
-        let fits = |key: &&Key| named(key) && key.algorithms.contains(&header.alg);
-        for key in self.keys.iter().filter(fits).take(MAX_TRIED) {
+        for key in self.keys.iter().filter(|key| key.fits(&header)).take(MAX_TRIED) {
             if verify(signature, message.as_bytes(), &key.key, header.alg).map_err(|_| BadToken::NotAToken)? {
                 return self.read(insecure_decode_claims(token).map_err(|_| BadToken::Claims)?);
             }
@@ -230,7 +242,6 @@ impl Tokens {
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
             return Err(BadToken::Audience);
         }
-        let seconds = |number: Number| number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(BadToken::Claims);
         let times = Times { expires: seconds(exp)?, not_before: nbf.map_or(Ok(0.0), seconds)? };
         let scopes: Vec<String> = match others.get(&self.scopes_claim) {
             // RFC 8693, section 4.2: spaces separate the scopes.
@@ -245,6 +256,10 @@ impl Tokens {
         }
         Ok((times, Arc::new(Client::new(None, Some(Token::new(iss, sub, scopes))))))
     }
+}
+
+fn seconds(number: Number) -> Result<f64, BadToken> {
+    number.as_f64().filter(|seconds| seconds.is_finite()).ok_or(BadToken::Claims)
 }
 
 fn by(algorithm: TokenAlgorithm) -> Algorithm {
@@ -262,8 +277,14 @@ fn by(algorithm: TokenAlgorithm) -> Algorithm {
 }
 
 impl Key {
+    /// Returns whether this key may have signed a token with this header.
+    fn fits(&self, header: &Header) -> bool {
+        let is_named = header.kid.is_none() || self.id.is_none() || self.id == header.kid;
+        is_named && self.algorithms.contains(&header.alg)
+    }
+
     /// Reads a key. Returns `None` if the key is not for signatures that are accepted here.
-    fn of(jwk: &Jwk, accepted: &[Algorithm]) -> Option<Result<Self, String>> {
+    fn of(jwk: &Jwk, accepted: &[Algorithm]) -> Option<Result<Self, KeySetError>> {
         if jwk.common.public_key_use.as_ref().is_some_and(|usage| *usage != PublicKeyUse::Signature) {
             return None;
         }
@@ -282,18 +303,17 @@ impl Key {
         let is_edwards = matches!(jwk.algorithm, AlgorithmParameters::OctetKeyPair(_));
         let said = jwk.common.key_algorithm.filter(|said| !(is_edwards && *said == KeyAlgorithm::UNKNOWN_ALGORITHM));
         let said = said.map(|algorithm| format!("{algorithm:?}"));
-        let may = |algorithm: &&Algorithm| {
+        let mut algorithms = own.to_vec();
+        algorithms.retain(|algorithm| {
             accepted.contains(algorithm) && said.as_ref().is_none_or(|said| *said == format!("{algorithm:?}"))
-        };
-        let algorithms: Vec<Algorithm> = own.iter().filter(may).copied().collect();
+        });
         if algorithms.is_empty() {
             return None;
         }
         let id = jwk.common.key_id.clone();
-        let named = || id.clone().unwrap_or_else(|| "without a name".to_owned());
         match DecodingKey::from_jwk(jwk) {
             Ok(key) => Some(Ok(Self { id, algorithms, key })),
-            Err(error) => Some(Err(format!("key {}: {error}", named()))),
+            Err(error) => Some(Err(KeySetError::InvalidKey { id, error })),
         }
     }
 }

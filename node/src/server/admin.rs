@@ -18,9 +18,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use outpost_placement::{
-    Assignment, AssignmentChange, Claim, Command, Count, Declarations, Document, Format, Hosting, JobChange, Kind,
-    KindName, ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State,
-    StateClass, document, scheduler,
+    Assignment, AssignmentChange, Claim, Command, Count, Document, Format, Hosting, JobChange, Kind, KindName,
+    ModuleDeclaration, Move, MoveCause, Notice, OperatorRequest, Pin, Proposal, Rejection, Spec, State, StateClass,
+    document, scheduler,
 };
 use outpost_proto::{
     admin::v1::{
@@ -51,7 +51,7 @@ use crate::{
     security::{Operator, OperatorDenial},
 };
 use entities::RecentImports;
-use error::AdminError;
+use error::{AbortError, AdminError, MoveError};
 
 /// Minimum time between two views of the cluster in a stream.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -77,6 +77,18 @@ struct Operators {
     view: View,
     externals: Arc<Externals>,
     imports: RecentImports,
+}
+
+/// The action that fulfills a request to move a module.
+enum MoveStep {
+    /// The module is already there.
+    Stay,
+    /// The module is already on its way there.
+    Follow { move_id: u64 },
+    /// The command begins the move.
+    Propose(Box<Command>),
+    /// The module is replicated. `expect` is the version of its assignment.
+    MakeExclusive { expect: u64 },
 }
 
 type ResponseStream<T> = stream::BoxStream<'static, Result<T, Status>>;
@@ -173,34 +185,72 @@ impl Operators {
         })
     }
 
-    /// Checks that a module or a shard may be on a node, and returns the node's process. The error is for people.
+    /// Checks that a module or a shard may be on a node, and returns the node's process.
     fn target(
         &self,
         state: &State,
         module: &ModuleName,
         node: &NodeId,
         lose_state: bool,
-    ) -> Result<Incarnation, String> {
+    ) -> Result<Incarnation, MoveError> {
         if state.class(module) == StateClass::Fixed && !lose_state {
-            return Err("its state can't travel, and what it has in memory would be lost; move it all the same with \
-                        --lose-state, or register it with `.stateless()` if it has none"
-                .to_owned());
+            return Err(MoveError::FixedState);
         }
         let (_, spec) = state.spec();
         if let Some(pin) =
             state.declaration(module).and_then(|declared| spec.effective(module, declared, self.now()).pin)
         {
-            return Err(format!(
-                "it is pinned to {} ({}); use `outpost unpin {}` first",
-                pin.node,
-                pin.reason,
-                module.module()
-            ));
+            return Err(MoveError::Pinned { module: module.clone(), node: pin.node, reason: pin.reason });
         }
         match self.obstacle(state, spec, module, node) {
-            Some(reason) => Err(reason),
-            None => state.incarnation(node).ok_or_else(|| "it has left the cluster".to_owned()),
+            Some(reason) => Err(MoveError::Ineligible { reason }),
+            None => state.incarnation(node).ok_or(MoveError::TargetLeft),
         }
+    }
+
+    /// Decides how a module of the program gets to a node.
+    fn plan_move(
+        &self,
+        state: &State,
+        module: &ModuleName,
+        node: &NodeId,
+        request: &MoveRequest,
+    ) -> Result<MoveStep, MoveError> {
+        if state.shards.is_split(module.as_str()) {
+            if request.check_index.is_some() {
+                return Err(MoveError::IndexOfShards);
+            }
+            let to = self.target(state, module, node, request.lose_state)?;
+            let moves = shards::gather(state, module, &to, &request.why)?;
+            return Ok(if moves.is_empty() { MoveStep::Stay } else { MoveStep::Propose(Command::Batch(moves).into()) });
+        }
+        let assignment = state.assignments.get(module).ok_or(MoveError::NotPlaced)?;
+        let owner = match &assignment.hosting {
+            Hosting::Exclusive { owner, .. } => owner,
+            Hosting::Replicated { .. } => {
+                return Ok(MoveStep::MakeExclusive { expect: request.check_index.unwrap_or(assignment.version) });
+            }
+            Hosting::Pool { .. } => return Err(MoveError::Pool),
+            Hosting::External { .. } => return Err(MoveError::Returning),
+        };
+        if let Some(moving) = assignment.movement() {
+            // An operator who asks again, having lost the answer or the patience, wants to follow this move.
+            if moving.to.node == *node && moving.is_chosen() {
+                return Ok(MoveStep::Follow { move_id: moving.id });
+            }
+            return Err(MoveError::AlreadyMoving(moving.to.node.clone()));
+        }
+        if owner.node == *node {
+            return Ok(MoveStep::Stay);
+        }
+        if !assignment.is_settled() {
+            return Err(MoveError::NotServing(owner.node.clone()));
+        }
+        let to = self.target(state, module, node, request.lose_state)?;
+        let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
+        let why = request.why.clone();
+        let command = Command::Assignment { module: module.clone(), expect: assignment.version, change, why };
+        Ok(MoveStep::Propose(command.into()))
     }
 
     /// Returns the scheduler's reason why a module may not be on a node.
@@ -251,20 +301,20 @@ impl Operators {
     /// Waits for the end of a move that the entry `index` gives up. Once the target is ready, only the source knows
     /// whether it has already released the module.
     async fn given_up(&self, module: &ModuleName, move_id: u64, index: u64) -> Result<(), AdminError> {
-        let is_over = |state: &Arc<State>| {
+        let mut states = self.view.log.state();
+        let over = states.wait_for(|state| {
             let movement = state.assignments.get(module).and_then(Assignment::movement);
             state.index >= index && movement.is_none_or(|movement| movement.id != move_id)
-        };
-        let mut states = self.view.log.state();
-        let state = states.wait_for(is_over).await.map_err(|_| ended())?;
+        });
+        let state = over.await.map_err(|_| ended())?;
         let mut since =
             state.events.iter().filter(|event| event.index > move_id && event.module.as_ref() == Some(module));
         let end = since
             .find(|event| !event.is_notice() && !["move-prepared", "move-unwanted"].contains(&event.kind.as_str()));
         let problem = match end {
             Some(event) if event.kind == "move-aborted" => return Ok(()),
-            Some(event) => format!("it was too late: {}", event.text),
-            None => "it has long ended".to_owned(),
+            Some(event) => AbortError::TooLate { event: event.text.clone() },
+            None => AbortError::LongEnded,
         };
         Err(AdminError::CannotAbort { module: module.clone(), problem })
     }
@@ -386,8 +436,8 @@ impl Admin for Operators {
             return Err(AdminError::NoModule { name, known: Vec::new() }.into());
         };
         let members = Arc::clone(&self.view.members.borrow());
-        let is_sharded = |program: &Declarations| program.get(&module).is_some_and(|it| it.sharding.is_some());
-        if state.programs().any(is_sharded) && !state.shards.is_split(&name) {
+        let is_sharded = state.programs().any(|program| program.get(&module).is_some_and(|it| it.sharding.is_some()));
+        if is_sharded && !state.shards.is_split(&name) {
             explained.rules.push(format!("registered as sharded, and whole until `outpost split {module}`"));
         }
         let leadership = self.view.log.leadership().borrow().clone();
@@ -580,7 +630,7 @@ impl Admin for Operators {
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
         let request = request.into_inner();
-        let MoveRequest { module, node, check_index, lose_state, by, why, .. } = request.clone();
+        let MoveRequest { module, node, check_index, by, .. } = request.clone();
         let state = self.state();
         let (module, declared) = self.shard(&state, &module)?;
         asker.may_change(&module)?;
@@ -596,48 +646,15 @@ impl Admin for Operators {
         if state.spec().1.external(&module).is_some() || declared.kind == Kind::External {
             return self.move_in(&asker, module, node, request).await;
         }
-        let problem =
-            |problem: String| AdminError::CannotMove { module: module.clone(), node: node.to_string(), problem };
-        if state.shards.is_split(module.as_str()) {
-            if check_index.is_some() {
-                return Err(problem("each of its shards has an index of its own; name one shard".to_owned()).into());
+        let step = self.plan_move(&state, &module, &node, &request);
+        match step.map_err(|problem| AdminError::cannot_move(&module, &node, problem))? {
+            MoveStep::Stay => Ok(self.unchanged(&state)),
+            MoveStep::Follow { move_id } => {
+                Ok(Response::new(Changed { index: move_id, placement: state.spec().0, changed: false }))
             }
-            let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
-            let moves = shards::gather(&state, &module, &to, &why).map_err(problem)?;
-            if moves.is_empty() {
-                return Ok(self.unchanged(&state));
-            }
-            return self.carry_out(&asker, by, Command::Batch(moves)).await;
+            MoveStep::Propose(command) => self.carry_out(&asker, by, *command).await,
+            MoveStep::MakeExclusive { expect } => self.move_replicas(&asker, &module, &node, expect, request).await,
         }
-        let Some(assignment @ Assignment { version, hosting, .. }) = state.assignments.get(&module) else {
-            return Err(problem("it is not placed yet; `outpost why` tells the reason".to_owned()).into());
-        };
-        let refuse = |text: &str| Err(problem(text.to_owned()).into());
-        let owner = match hosting {
-            Hosting::Exclusive { owner, .. } => owner,
-            Hosting::Replicated { .. } => {
-                return self.move_replicas(&asker, &module, &node, check_index.unwrap_or(*version), request).await;
-            }
-            Hosting::Pool { .. } => return refuse("it is a pool; choose its hosts with `require`, by `outpost apply`"),
-            Hosting::External { .. } => return refuse("it is on its way back from its external address; try again"),
-        };
-        if let Some(moving) = assignment.movement() {
-            // An operator who asks again, having lost the answer or the patience, wants to follow this move.
-            if moving.to.node == node && moving.is_chosen() {
-                let placement = state.spec().0;
-                return Ok(Response::new(Changed { index: moving.id, placement, changed: false }));
-            }
-            return Err(problem(format!("it is on its way to {} already", moving.to.node)).into());
-        }
-        if owner.node == node {
-            return Ok(self.unchanged(&state));
-        }
-        if !assignment.is_settled() {
-            return Err(problem(format!("{} has not begun to serve it yet; try again", owner.node)).into());
-        }
-        let to = self.target(&state, &module, &node, lose_state).map_err(problem)?;
-        let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
-        self.carry_out(&asker, by, Command::Assignment { module, expect: *version, change, why }).await
     }
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
@@ -653,7 +670,6 @@ impl Admin for Operators {
             let assignment = state.assignments.get(&module);
             // The move may have begun at another node, and may not be known here yet.
             let ahead = elsewhere && move_id > state.index;
-            let cannot = |problem: String| AdminError::CannotAbort { module: module.clone(), problem };
             let expect = match assignment.and_then(Assignment::movement) {
                 // The log refuses this version, and reports the current one. Only then is it known whether the move
                 // exists.
@@ -666,15 +682,14 @@ impl Admin for Operators {
                     self.given_up(&module, move_id, 0).await?;
                     return Ok(self.changed(state.index));
                 }
-                Some(Move { id, to, .. }) => {
-                    return Err(cannot(format!("the move that is under way is {id}, to {}", to.node)).into());
+                other => {
+                    let problem = match other {
+                        Some(Move { id, to, .. }) => AbortError::OtherMove { id: *id, to: to.node.clone() },
+                        None if state.shards.is_split(module.as_str()) => AbortError::Sharded,
+                        None => AbortError::NotMoving,
+                    };
+                    return Err(AdminError::CannotAbort { module, problem }.into());
                 }
-                None if state.shards.is_split(module.as_str()) => {
-                    return Err(
-                        cannot("name one of its shards, as `outpost modules --moving` lists them".to_owned()).into()
-                    );
-                }
-                None => return Err(cannot("no move of it is under way".to_owned()).into()),
             };
             let command = Command::Assignment {
                 module: module.clone(),
@@ -691,10 +706,10 @@ impl Admin for Operators {
                 // be given up. Or the answer to an earlier request was lost, and the operator asks again. Or there is
                 // no such move.
                 Err(AdminError::CommandRejected(Rejection::AssignmentChanged { current, .. })) => {
-                    let has_come = |state: &Arc<State>| {
+                    let caught_up = states.wait_for(|state| {
                         state.assignments.get(&module).is_none_or(|assignment| assignment.version >= current)
-                    };
-                    states.wait_for(has_come).await.map_err(|_| ended())?;
+                    });
+                    caught_up.await.map_err(|_| ended())?;
                     asked = !ahead && current > expect;
                     elsewhere = false;
                 }
@@ -712,11 +727,9 @@ impl Admin for Operators {
         if known.draining && (known.lets_go || !lose_state) {
             return Ok(self.unchanged(&state));
         }
-        let fixed = |module: &ModuleName| state.class(module) == StateClass::Fixed;
-        let hosted = state
-            .assignments
-            .iter()
-            .filter(|(module, assignment)| assignment.hosts().contains(&&node) && fixed(module));
+        let hosted = state.assignments.iter().filter(|(module, assignment)| {
+            assignment.hosts().contains(&&node) && state.class(module) == StateClass::Fixed
+        });
         let mut modules: Vec<ModuleName> =
             hosted.filter_map(|(name, _)| ModuleName::parse(name.module()).ok()).collect();
         modules.dedup();

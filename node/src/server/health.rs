@@ -58,8 +58,10 @@ impl Phase {
 
 /// Answers probes until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, facts: Arc<Facts>) {
-    let answer = move |asked: Parts| ready(answer(&asked.method, asked.uri.path(), *phase.borrow(), doubt(&facts)));
-    plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, answer).await;
+    plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, move |asked: Parts| {
+        ready(answer(&asked.method, asked.uri.path(), *phase.borrow(), doubt(&facts)))
+    })
+    .await;
 }
 
 /// Returns why a rollout must not go on to the next node. Errors are left out, since anyone can read the response.

@@ -50,7 +50,7 @@ use crate::{
     call::module::ModuleFacts,
     consensus::Role,
     host::shard::Usage,
-    link::{Connections, Links},
+    link::Links,
     machine::{LeaseEnd, TcpListener},
     membership::InstanceReport,
     observe::{
@@ -132,11 +132,11 @@ pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>, own:
     let facts = Arc::clone(&telemetry.facts);
     registry.register_collector(Box::new(telemetry));
     let served = Arc::new((Sources { facts, registry, own }, Pages::default()));
-    let answer = move |asked| {
+    plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, move |asked| {
         let served = Arc::clone(&served);
         async move { answer(&asked, &served.0, &served.1).await }
-    };
-    plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, answer).await;
+    })
+    .await;
 }
 
 /// The parts of a page.
@@ -196,7 +196,7 @@ impl Telemetry {
             [([], seconds(self.facts.started_at))],
         )?;
         let about = Description("joined", "Whether this node has joined its cluster since it started.");
-        page.gauge(about, [([], u64::from(self.joined.get().is_some()))])?;
+        page.flag(about, self.joined.get().is_some())?;
         let about = Description("ingress_connections", "Open connections of clients.");
         page.gauge(about, [([], node.connections)])?;
         let about =
@@ -267,21 +267,26 @@ impl Telemetry {
 
     /// Writes sums over the shards of each module. A series for each shard would be thousands.
     fn shards(&self, page: &mut Page<'_>) -> fmt::Result {
-        let sum = |value: fn(&Usage) -> u64| {
-            self.facts.modules().map(move |module| {
-                (of(&module.name), module.whole.leaves().iter().map(|shard| value(&shard.usage())).sum::<u64>())
-            })
-        };
         page.gauge(
             Description("module_shards", "Shards of a module on this node; a module that is not split is one."),
-            sum(|it| it.is_here().into()),
+            self.sum_of_shards(|it| it.is_here().into()),
         )?;
-        page.gauge(Description("module_entities", "Entities in the memory of this node."), sum(Usage::entities))?;
+        page.gauge(
+            Description("module_entities", "Entities in the memory of this node."),
+            self.sum_of_shards(Usage::entities),
+        )?;
         page.gauge_in(
             Unit::Bytes,
             Description("module_state_size", "The size that the states on this node report."),
-            sum(|it| it.bytes),
+            self.sum_of_shards(|it| it.bytes),
         )
+    }
+
+    /// Returns, for each module, the sum of a value over its shards.
+    fn sum_of_shards(&self, value: fn(&Usage) -> u64) -> impl Iterator<Item = (page::Labels<'_, 1>, u64)> {
+        self.facts.modules().map(move |module| {
+            (of(&module.name), module.whole.leaves().iter().map(|shard| value(&shard.usage())).sum())
+        })
     }
 
     fn policy(&self, page: &mut Page<'_>) -> fmt::Result {
@@ -337,16 +342,11 @@ impl ClusterSources {
     fn placement(&self, page: &mut Page<'_>) -> fmt::Result {
         let cluster = seen(&self.view);
         let role = self.view.log.leadership().borrow().role;
-        let flag = |page: &mut Page<'_>, about, is: bool| page.gauge(about, [([], u64::from(is))]);
-        flag(
-            page,
-            Description("placement_leader", "Whether this node leads the placement log."),
-            role == Role::Leader,
-        )?;
+        page.flag(Description("placement_leader", "Whether this node leads the placement log."), role == Role::Leader)?;
         let votes = matches!(role, Role::Leader | Role::Voter);
-        flag(page, Description("placement_voter", "Whether this node votes on the placement log."), votes)?;
+        page.flag(Description("placement_voter", "Whether this node votes on the placement log."), votes)?;
         let about = Description("placement_has_leader", "Whether this node knows who leads the placement log.");
-        flag(page, about, !cluster.leader.is_empty())?;
+        page.flag(about, !cluster.leader.is_empty())?;
         page.gauge(
             Description("placement_voters", "Nodes that vote on the placement log, as this node sees them."),
             count_by("state", ["leader", "follower", "unreachable"], cluster.voters.iter().map(|voter| &*voter.state)),
@@ -367,7 +367,7 @@ impl ClusterSources {
             self.view.log.changes().map(|(change, count)| ([("change", change)], count)),
         )?;
         let about = Description("lease_held", "Whether this node may serve modules that one node hosts at a time.");
-        flag(page, about, self.lease.holds_now())?;
+        page.flag(about, self.lease.holds_now())?;
         page.gauge(
             Description("cluster_modules", "Modules of the cluster, as this node sees them."),
             count_by(
@@ -407,25 +407,24 @@ impl ClusterSources {
 
     fn links(&self, page: &mut Page<'_>) -> fmt::Result {
         let links = self.links.all();
-        let peers = || links.iter().map(|link| (link.node.as_str(), link));
         page.gauge(
             Description("link_calls_in_flight", "Calls that are under way to another node."),
-            peers().map(|(peer, link)| ([("peer", peer)], link.in_flight())),
+            links.iter().map(|link| ([("peer", link.node.as_str())], link.in_flight())),
         )?;
-        let connections = || {
-            peers().flat_map(|(peer, link)| {
-                link.connections().map(|(kind, connection)| ([("peer", peer), ("connection", kind)], connection))
-            })
-        };
+        let mut connections = Vec::new();
+        for link in &links {
+            for (kind, connection) in link.connections() {
+                connections.push(([("peer", link.node.as_str()), ("connection", kind)], connection));
+            }
+        }
         page.gauge(
             Description("link_up", "Whether a connection to another node is there."),
-            connections().map(|(labels, connection)| (labels, u64::from(connection.up))),
+            connections.iter().map(|(labels, connection)| (*labels, u64::from(connection.up))),
         )?;
-        let counted = |count: fn(&Connections) -> u64| connections().map(move |(labels, of)| (labels, count(&of)));
         let about = Description("link_connects", "How often a connection to another node was made.");
-        page.counter(about, counted(|connection| connection.made))?;
+        page.counter(about, connections.iter().map(|(labels, connection)| (*labels, connection.made)))?;
         let about = Description("link_connect_failures", "How often a connection to another node could not be made.");
-        page.counter(about, counted(|connection| connection.failed))
+        page.counter(about, connections.iter().map(|(labels, connection)| (*labels, connection.failed)))
     }
 }
 

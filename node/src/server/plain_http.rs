@@ -74,8 +74,10 @@ where
         };
         let served = timeout(limit, serve_connection(stream, answer.clone()));
         oldest.retain(|connection| !connection.is_finished());
-        while oldest.len() >= MAX_CONNECTIONS {
-            oldest.pop_front().inspect(AbortHandle::abort);
+        while oldest.len() >= MAX_CONNECTIONS
+            && let Some(connection) = oldest.pop_front()
+        {
+            connection.abort();
         }
         oldest.push_back(open.spawn(async move { drop(served.await) }.boxed()));
     }

@@ -21,7 +21,7 @@ use outpost_proto::{
         supervision_client::SupervisionClient,
         supervision_server::{Supervision, SupervisionServer},
     },
-    id::NodeId,
+    id::{ModuleName, NodeId},
     shard::{AsKey as _, HashRange},
 };
 use tokio::{
@@ -105,6 +105,17 @@ impl Supervision for Reporter {
     }
 }
 
+/// The reason why a node's part of a report is missing.
+#[derive(Debug, thiserror::Error)]
+enum ReportError {
+    #[error("the node is dead")]
+    Dead,
+    #[error("the node does not answer: {}", .0.message())]
+    Failed(Status),
+    #[error("the node did not answer within {0:?}")]
+    Timeout(Duration),
+}
+
 /// Asks all other nodes at once, while `own` makes this node's answer. `ask` gets a client and the cluster's id. A node
 /// that does not answer within `patience` is listed with the reason.
 async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
@@ -112,20 +123,22 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     patience: Duration,
     own: impl Future<Output = T>,
     ask: impl Fn(SupervisionClient<Channel>, String) -> F,
-) -> BTreeMap<NodeId, Result<T, String>> {
+) -> BTreeMap<NodeId, Result<T, ReportError>> {
     let state = Arc::clone(&view.log.state().borrow());
     let members = Arc::clone(&view.members.borrow());
     let mut asked = Vec::new();
     for (name, member) in members.iter().filter(|(name, _)| **name != view.me && state.incarnation(name).is_some()) {
-        let answer = member
-            .alive
-            .then(|| ask(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()));
+        let answer = if member.alive {
+            Some(ask(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()))
+        } else {
+            None
+        };
         asked.push(async move {
-            let Some(answer) = answer else { return (name.clone(), Err("the node is dead".to_owned())) };
+            let Some(answer) = answer else { return (name.clone(), Err(ReportError::Dead)) };
             let answer = match timeout(patience, answer).await {
                 Ok(Ok(answer)) => Ok(answer.into_inner()),
-                Ok(Err(status)) => Err(format!("the node does not answer: {}", status.message())),
-                Err(_) => Err(format!("the node did not answer within {patience:?}")),
+                Ok(Err(status)) => Err(ReportError::Failed(status)),
+                Err(_) => Err(ReportError::Timeout(patience)),
             };
             (name.clone(), answer)
         });
@@ -134,18 +147,19 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     others.into_iter().chain([(view.me.clone(), Ok(own))]).collect()
 }
 
-fn problems<T>(answers: &BTreeMap<NodeId, Result<T, String>>) -> Vec<String> {
+fn problems<T>(answers: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<String> {
     answers.iter().filter_map(|(node, answer)| Some(format!("{node}: {}", answer.as_ref().err()?))).collect()
 }
 
 pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
-    let ask =
-        |mut node: SupervisionClient<Channel>, cluster| async move { node.report(ReportRequest { cluster }).await };
-    let nodes =
-        ask_all(view, TIMEOUT, async { own_tree(facts) }, ask).await.into_iter().map(|(name, answer)| SupervisedNode {
-            name: name.to_string(),
-            ..answer.unwrap_or_else(|error| SupervisedNode { error, ..SupervisedNode::default() })
-        });
+    let answers = ask_all(view, TIMEOUT, async { own_tree(facts) }, |mut node, cluster| async move {
+        node.report(ReportRequest { cluster }).await
+    })
+    .await;
+    let nodes = answers.into_iter().map(|(name, answer)| SupervisedNode {
+        name: name.to_string(),
+        ..answer.unwrap_or_else(|error| SupervisedNode { error: error.to_string(), ..SupervisedNode::default() })
+    });
     TreeResponse { nodes: nodes.collect() }
 }
 
@@ -154,10 +168,10 @@ fn own_tree(facts: &Facts) -> SupervisedNode {
 }
 
 pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
-    let ask = |node: SupervisionClient<Channel>, cluster| async move {
+    let answers = ask_all(view, TIMEOUT, async { own_traffic(facts) }, |node, cluster| async move {
         node.max_decoding_message_size(usize::MAX).traffic(ReportRequest { cluster }).await
-    };
-    let answers = ask_all(view, TIMEOUT, async { own_traffic(facts) }, ask).await;
+    })
+    .await;
     let problems = problems(&answers);
     let nodes =
         answers.into_iter().filter_map(|(name, answer)| Some(NodeTraffic { name: name.to_string(), ..answer.ok()? }));
@@ -171,19 +185,10 @@ fn own_traffic(facts: &Facts) -> NodeTraffic {
     let mut served = Vec::new();
     let recent = clock::wall().0.saturating_sub(RECENT_MS);
     for module in facts.modules() {
-        let timed = |durations: &Durations| {
-            let (buckets, sum) = durations.counts();
-            MethodTraffic {
-                module: module.name.to_string(),
-                durations: buckets.into(),
-                sum_ns: sum.as_nanos() as u64,
-                ..MethodTraffic::default()
-            }
-        };
-        served.extend(
-            (module.host.instances.any() && !module.observer.metrics.served.is_empty())
-                .then(|| timed(&module.observer.metrics.served)),
-        );
+        let durations = &module.observer.metrics.served;
+        if module.host.instances.any() && !durations.is_empty() {
+            served.push(timed(&module.name, durations));
+        }
         for series in module.observer.methods.all() {
             calls.extend(series.tallies().map(|(locality, tally)| {
                 let slow = tally.exemplars().into_values().rfind(|exemplar| exemplar.at.0 > recent);
@@ -193,7 +198,7 @@ fn own_traffic(facts: &Facts) -> NodeTraffic {
                     route: locality.as_str().to_owned(),
                     codes: tally.codes.counts().into(),
                     trace_id: slow.map(|exemplar| exemplar.trace.to_string()).unwrap_or_default(),
-                    ..timed(&tally.durations)
+                    ..timed(&module.name, &tally.durations)
                 }
             }));
         }
@@ -211,11 +216,22 @@ fn own_traffic(facts: &Facts) -> NodeTraffic {
     }
 }
 
+/// Returns a traffic entry that has only the module and its call durations.
+fn timed(module: &ModuleName, durations: &Durations) -> MethodTraffic {
+    let (buckets, sum) = durations.counts();
+    MethodTraffic {
+        module: module.to_string(),
+        durations: buckets.into(),
+        sum_ns: sum.as_nanos() as u64,
+        ..MethodTraffic::default()
+    }
+}
+
 pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> TopResponse {
-    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+    let answers = ask_all(view, TIMEOUT + window(request), own_top(facts, request), |mut node, cluster| async move {
         node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
-    };
-    let answers = ask_all(view, TIMEOUT + window(request), own_top(facts, request), ask).await;
+    })
+    .await;
     let mut top = TopResponse { problems: problems(&answers), ..TopResponse::default() };
     let mut calls = BTreeMap::new();
     for (node, answer) in answers {
@@ -352,10 +368,10 @@ async fn result_of(shard: &Shard, result: oneshot::Receiver<OrderResult>) -> Ord
 
 /// Sends entities to all nodes, each of which writes those that it owns. A node that owns none need not answer.
 pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest) -> NodePutResponse {
-    let ask = |mut node: SupervisionClient<Channel>, cluster| async move {
+    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), |mut node, cluster| async move {
         node.put_entities(NodePutRequest { cluster, request: Some(request.clone()) }).await
-    };
-    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), ask).await;
+    })
+    .await;
     let unanswered = problems(&answers);
     let mut all = NodePutResponse::default();
     for answer in answers.into_values().flatten() {

@@ -134,12 +134,14 @@ impl Facts {
     pub(crate) fn supervised(&self) -> Vec<admin::SupervisedModule> {
         let hosting = self.hosted_modules();
         let instances = self.hosting();
-        let describe = |supervisor: &Arc<Supervisor>| {
+        let mut modules = Vec::new();
+        for supervisor in self.supervisors() {
             let hosted = hosting.get(supervisor.module());
-            let state = hosted.map_or("elsewhere", |hosted| hosted.state.as_str());
-            (hosted.is_some() || supervisor.has_history()).then(|| supervisor.describe(state, &instances))
-        };
-        let mut modules: Vec<_> = self.supervisors().filter_map(describe).collect();
+            if hosted.is_some() || supervisor.has_history() {
+                let state = hosted.map_or("elsewhere", |hosted| hosted.state.as_str());
+                modules.push(supervisor.describe(state, &instances));
+            }
+        }
         modules.sort_by(|a, b| a.name.cmp(&b.name));
         modules
     }

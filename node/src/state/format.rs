@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::{Value, value::RawValue};
 
-use super::json;
+use super::{error::StateError, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -30,30 +30,30 @@ pub(crate) struct Member<'a> {
 }
 
 impl Format {
-    pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, StateError> {
         match self {
             Self::Json => json::encode(value),
             Self::MessagePack => {
                 let mut encoded = Vec::with_capacity(64);
-                write_message_pack(value, &mut encoded).map_err(|error| error.to_string())?;
+                write_message_pack(value, &mut encoded).map_err(StateError::WriteMessagePack)?;
                 Ok(encoded)
             }
         }
     }
 
     /// Reads a value, and ignores the fields that `T` lacks.
-    pub(crate) fn decode<T: DeserializeOwned>(self, encoded: &[u8]) -> Result<T, String> {
+    pub(crate) fn decode<T: DeserializeOwned>(self, encoded: &[u8]) -> Result<T, StateError> {
         match self {
             Self::Json => json::decode(encoded),
             Self::MessagePack => {
                 let mut reader = rmp_serde::Deserializer::from_read_ref(encoded).with_human_readable();
-                T::deserialize(&mut reader).map_err(|error| error.to_string())
+                T::deserialize(&mut reader).map_err(StateError::ReadMessagePack)
             }
         }
     }
 
     /// Returns a value of this format in the format `to`.
-    pub(crate) fn convert(self, encoded: &[u8], to: Self) -> Result<Vec<u8>, String> {
+    pub(crate) fn convert(self, encoded: &[u8], to: Self) -> Result<Vec<u8>, StateError> {
         if self == to { Ok(encoded.to_vec()) } else { to.encode(&self.decode::<Value>(encoded)?) }
     }
 

@@ -10,43 +10,46 @@ use serde::{
 };
 use serde_json::{Error, Value, json};
 
+use super::error::{JsonError, StateError};
+
 /// Returns the JSON of a state, if JSON has all of its values.
-pub(crate) fn encode(state: &impl Serialize) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(state: &impl Serialize) -> Result<Vec<u8>, StateError> {
     state.serialize(NullCheck::TOP).and_then(|()| serde_json::to_vec(state)).map_err(|error| {
         // Keeping the path costs an allocation for each key, so only a failure pays for it.
         let again = serde_path_to_error::serialize(state, &mut serde_json::Serializer::new(Vec::new()))
             .and_then(|()| serde_path_to_error::serialize(state, NullCheck::TOP));
-        let problem = again.err().map_or_else(|| error.to_string(), |error| with_field(&error));
-        format!("the state can't be written as JSON: {problem}")
+        StateError::WriteJson(again.err().map_or(JsonError::WithoutField(error), JsonError::InField))
     })
 }
 
 /// Returns the JSON of a state, once it has read that JSON back and has got the same state.
-pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, String> {
+pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, StateError> {
     let text = encode(state)?;
-    let again = encode(&decode::<T>(&text).map_err(|error| format!("the state could not be read back: {error}"))?)?;
+    let again = encode(&parse::<T>(&text).map_err(StateError::ReadBack)?)?;
     // The order of a hash map or a hash set differs from copy to copy.
     let changed = if again == text { None } else { difference(&sorted(decode(&text)?), &sorted(decode(&again)?)) };
     match changed {
         None => Ok(text),
-        Some(path) => Err(format!("the state would be read back with another value, in field `{}`", dotted(&path))),
+        Some(path) => Err(StateError::ChangedField { field: dotted(&path) }),
     }
 }
 
 /// Returns the path of a field that `T` does not read, that `text` has, and that `again` lacks.
-pub(crate) fn dropped_field<T: DeserializeOwned>(text: &[u8], again: &[u8]) -> Result<Option<String>, String> {
+pub(crate) fn dropped_field<T: DeserializeOwned>(text: &[u8], again: &[u8]) -> Result<Option<String>, StateError> {
     let stored: Value = decode(text)?;
     let mut paths = Vec::new();
     missing(&stored, &decode(again)?, "", &mut paths);
-    // A field may also be missing because it is empty, or has an alias. Only a field that nobody reads takes any value.
-    let is_unknown = |path: &&String| {
-        let mut spoilt = stored.clone();
-        if let Some(field) = spoilt.pointer_mut(path) {
-            *field = json!([{"": [[]]}]);
-        }
-        T::deserialize(spoilt).is_ok()
-    };
-    Ok(paths.iter().find(is_unknown).map(|path| dotted(path)))
+    // A field may also be missing because it is empty, or has an alias.
+    Ok(paths.iter().find(|path| is_ignored::<T>(&stored, path)).map(|path| dotted(path)))
+}
+
+/// Returns whether `T` ignores the field at a JSON pointer. Only a field that nobody reads takes any value.
+fn is_ignored<T: DeserializeOwned>(stored: &Value, path: &str) -> bool {
+    let mut spoilt = stored.clone();
+    if let Some(field) = spoilt.pointer_mut(path) {
+        *field = json!([{"": [[]]}]);
+    }
+    T::deserialize(spoilt).is_ok()
 }
 
 /// Collects the JSON pointers of the fields that `stored` has, and `kept` lacks.
@@ -106,16 +109,15 @@ fn dotted(pointer: &str) -> String {
     path.replace('/', ".").replace("~1", "/").replace("~0", "~")
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(text).map_err(|error| {
-        let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
-        again.err().map_or_else(|| error.to_string(), |error| with_field(&error))
-    })
+pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, StateError> {
+    parse(text).map_err(StateError::ReadJson)
 }
 
-/// The field comes last, since its path may be longer than what `outpost status` shows.
-fn with_field(error: &serde_path_to_error::Error<Error>) -> String {
-    format!("{}, in field `{}`", error.inner(), error.path())
+fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
+    serde_json::from_slice(text).map_err(|error| {
+        let again = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text));
+        again.err().map_or(JsonError::WithoutField(error), JsonError::InField)
+    })
 }
 
 /// A serializer that fails at the first value that JSON would take for `None`.
@@ -263,8 +265,9 @@ mod tests {
 
     #[test]
     fn value_that_json_lacks_fails_the_write_and_names_its_field() {
-        let refused =
-            |ratings: Ratings| encode(&ratings).unwrap_err().replace("the state can't be written as JSON: ", "");
+        let refused = |ratings: Ratings| {
+            encode(&ratings).unwrap_err().to_string().replace("the state can't be written as JSON: ", "")
+        };
         let means = BTreeMap::from([("tea".to_owned(), vec![1.0, f64::NAN])]);
         assert_eq!(
             refused(Ratings { means, ..Ratings::default() }),
@@ -311,11 +314,11 @@ mod tests {
             (Profile { limit: None, ..good() }, "`limit`"),
             (Profile { visits: 1, ..good() }, "`visits`"),
         ] {
-            let error = encode_checked(&profile).unwrap_err();
+            let error = encode_checked(&profile).unwrap_err().to_string();
             assert!(error.ends_with(field), "{error}");
         }
         let deep = (0..200).fold(Value::Null, |inner, _| json!([inner]));
-        assert!(encode_checked(&deep).unwrap_err().contains("recursion limit"));
+        assert!(encode_checked(&deep).unwrap_err().to_string().contains("recursion limit"));
     }
 
     #[test]
@@ -331,7 +334,7 @@ mod tests {
 
     #[test]
     fn failed_read_names_its_field() {
-        let error = decode::<Ratings>(br#"{"means": {"tea": ["good"]}}"#).unwrap_err();
+        let error = decode::<Ratings>(br#"{"means": {"tea": ["good"]}}"#).unwrap_err().to_string();
         assert!(error.starts_with("invalid type") && error.ends_with("in field `means.tea[0]`"), "{error}");
     }
 }

@@ -110,7 +110,9 @@ impl Tracer {
         }
         // The number is taken first, since the type may contain itself.
         self.definitions.push(Definition::Enum(BTreeMap::new()));
-        self.known.extend(key.map(|key| (key, index)));
+        if let Some(key) = key {
+            self.known.insert(key, index);
+        }
         let (definition, example) = trace(self, names, path);
         self.definitions[index] = definition;
         self.examples.insert(index, example);

@@ -19,6 +19,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 
 use super::{
+    error::StateError,
     format::Format,
     json, schema,
     unknown_fields::{self, Decoded, UnknownFields},
@@ -208,7 +209,8 @@ async fn gather(
         all.freeze()
     };
     let (wrote, all) = tokio::join!(write, read);
-    wrote.map(|()| all)
+    wrote?;
+    Ok(all)
 }
 
 impl<T> Clone for State<T> {
@@ -305,7 +307,7 @@ impl<T> SerdeState<T> {
 }
 
 impl<T: Serialize> SerdeState<T> {
-    fn encode(&self) -> Result<Vec<u8>, String> {
+    fn encode(&self) -> Result<Vec<u8>, StateError> {
         let content = self.read();
         let text = json::encode(&*content)?;
         match &*self.unknown.lock() {
@@ -544,6 +546,10 @@ fn guarded<'a>(
     Box::pin(async move { caught.await.unwrap_or_else(|panic| Err(panicked(hook, &*panic))) })
 }
 
+fn guarded_sync<T>(hook: &'static str, run: impl FnOnce() -> T) -> Result<T, BoxError> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).map_err(|panic| panicked(hook, &*panic))
+}
+
 fn panicked(hook: &'static str, panic: &(dyn Any + Send)) -> BoxError {
     format!("the module's `{hook}` panicked: {}", crate::context::panics::panic_text(panic)).into()
 }
@@ -564,13 +570,11 @@ impl<T: Snapshot> Hooks for T {
     }
 
     fn track_changes(&self, track: bool) -> Result<bool, BoxError> {
-        let call = std::panic::AssertUnwindSafe(|| Snapshot::track_changes(self, track));
-        std::panic::catch_unwind(call).map_err(|panic| panicked("track_changes", &*panic))
+        guarded_sync("track_changes", || Snapshot::track_changes(self, track))
     }
 
     fn retain(&self, range: HashRange) -> Result<(), BoxError> {
-        let call = std::panic::AssertUnwindSafe(|| Snapshot::retain(self, range));
-        std::panic::catch_unwind(call).map_err(|panic| panicked("retain", &*panic))
+        guarded_sync("retain", || Snapshot::retain(self, range))
     }
 
     fn size(&self) -> u64 {

@@ -13,6 +13,7 @@ use outpost_placement::schema::{Definition, Shape, StateSchema};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
+    error::StateError,
     format::{Format, Member},
     json,
 };
@@ -47,7 +48,7 @@ struct Level {
 }
 
 /// Reads a state that moves. It drops the unknown fields that can't be kept, since a refusal would lose the whole state.
-pub(crate) fn decode<T>(schema: &StateSchema, format: Format, encoded: &[u8]) -> Result<Decoded<T>, String>
+pub(crate) fn decode<T>(schema: &StateSchema, format: Format, encoded: &[u8]) -> Result<Decoded<T>, StateError>
 where
     T: Serialize + DeserializeOwned,
 {
@@ -58,7 +59,7 @@ where
 }
 
 /// Reads a state of the store. It fails if the next change would drop a field.
-pub(crate) fn decode_whole<T>(schema: &StateSchema, text: &[u8]) -> Result<Decoded<T>, String>
+pub(crate) fn decode_whole<T>(schema: &StateSchema, text: &[u8]) -> Result<Decoded<T>, StateError>
 where
     T: Serialize + DeserializeOwned,
 {
@@ -74,12 +75,12 @@ where
         dropped = unknown.root.prune(Format::Json, &again);
         again = unknown.merge(Format::Json, &again)?;
     }
-    match dropped.map_or_else(|| json::dropped_field::<T>(text, &again), |field| Ok(Some(field)))? {
+    if dropped.is_none() {
+        dropped = json::dropped_field::<T>(text, &again)?;
+    }
+    match dropped {
         None => Ok(Decoded { state, unknown: unknown.and_then(UnknownFields::unless_empty) }),
-        Some(field) => Err(format!(
-            "this program would drop its field `{field}`; run the program that has written it, or remove the field by an \
-             upgrade (`Module::versions`)"
-        )),
+        Some(field) => Err(StateError::DroppedField { field }),
     }
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn check_sample(
     format: Format,
     sample: &[u8],
     state: &impl Serialize,
-) -> Result<(), String> {
+) -> Result<(), StateError> {
     let mut theirs = OpaqueFields::new();
     let mut ours = OpaqueFields::new();
     let walker = Walker { schema, format };
@@ -101,7 +102,7 @@ pub(crate) fn check_sample(
     walker.list_opaque(&schema.root, &format.encode(state)?, "state", &mut ours);
     for (path, theirs) in &theirs {
         if let Some(field) = ours.get(path).and_then(|ours| ours.symmetric_difference(theirs).next()) {
-            return Err(format!("this could not be rolled back, since only one version would keep `{field}`"));
+            return Err(StateError::OpaqueFieldDiffers { field: field.clone() });
         }
     }
     Ok(())
@@ -130,7 +131,7 @@ impl UnknownFields {
     }
 
     /// Returns an encoded state with the fields added.
-    pub(crate) fn merge(&self, format: Format, encoded: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn merge(&self, format: Format, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
         self.root.merge(self.format, format, encoded)
     }
 
@@ -161,7 +162,9 @@ impl Level {
             // The type writes this field itself, and only does not read it.
             self.own.remove(&name);
             let Some(mut level) = unplaced.remove(&name) else { continue };
-            lost = level.prune(format, &member.value).map(|path| format!("{name}.{path}")).or(lost);
+            if let Some(path) = level.prune(format, &member.value) {
+                lost = Some(format!("{name}.{path}"));
+            }
             if !level.is_empty() {
                 self.below.insert(name, level);
             }
@@ -177,7 +180,7 @@ impl Level {
         Some(format!("{name}.{}", level.first_path()?))
     }
 
-    fn merge(&self, kept_as: Format, format: Format, encoded: &[u8]) -> Result<Vec<u8>, String> {
+    fn merge(&self, kept_as: Format, format: Format, encoded: &[u8]) -> Result<Vec<u8>, StateError> {
         let Some(mut members) = format.members(encoded) else { return Ok(encoded.to_vec()) };
         let mut missing: BTreeMap<&String, &Vec<u8>> = self.own.iter().collect();
         for member in &mut members {
@@ -215,8 +218,10 @@ impl<'a> Walker<'a> {
         match definition {
             Definition::Enum(variants) => Some((name.to_owned(), variants.get(name)?)),
             Definition::Struct { fields, .. } => {
-                let by_alias = || fields.iter().find(|(_, field)| field.aliases.iter().any(|alias| alias == name));
-                let (name, field) = fields.get_key_value(name).or_else(by_alias)?;
+                let (name, field) = match fields.get_key_value(name) {
+                    Some(found) => found,
+                    None => fields.iter().find(|(_, field)| field.aliases.iter().any(|alias| alias == name))?,
+                };
                 Some((name.clone(), &field.shape))
             }
         }

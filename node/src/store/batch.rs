@@ -8,7 +8,10 @@
 
 use std::sync::Arc;
 
-use outpost_proto::{id::ModuleName, shard::Key};
+use outpost_proto::{
+    id::{ModuleName, Timestamp},
+    shard::Key,
+};
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, EntryId, Report};
@@ -59,8 +62,8 @@ pub(crate) struct Change {
     /// `None` deletes the entity.
     pub(crate) row: Option<Row>,
     pub(crate) reminder_count: i64,
-    /// The time from which the owner must know the entity's reminders, in milliseconds since 1970.
-    pub(crate) due_ms: Option<i64>,
+    /// The time from which the owner must know the entity's reminders.
+    pub(crate) due: Option<Timestamp>,
     pub(crate) answer: Option<Answer>,
     /// The calls that the entity has sent.
     pub(crate) sent: Vec<Arc<Entry>>,
@@ -96,7 +99,7 @@ pub(crate) struct Batch {
     /// The last position that the store has confirmed.
     pub(crate) least: Position,
     pub(crate) position: Position,
-    pub(crate) now_ms: i64,
+    pub(crate) now: Timestamp,
     pub(crate) tenures: Vec<Arc<Tenure>>,
     /// Each change, with the index of its tenure.
     pub(crate) changes: Vec<(usize, Arc<Change>)>,
@@ -124,13 +127,18 @@ impl Batch {
     /// Adds a write that has this tenure.
     pub(crate) fn add(&mut self, tenure: &Arc<Tenure>, Write { change, reports, .. }: &Write) -> Seat {
         let known = self.tenures.iter().position(|known| Arc::ptr_eq(known, tenure));
-        let index = known.unwrap_or_else(|| {
+        let index = known.unwrap_or(self.tenures.len());
+        if known.is_none() {
             self.tenures.push(Arc::clone(tenure));
-            self.tenures.len() - 1
-        });
-        let seat = Seat { tenure: index, change: change.as_ref().map(|_| self.changes.len()) };
-        self.changes.extend(change.clone().map(|change| (index, change)));
-        self.reports.extend(reports.clone().map(|reports| (index, reports)));
+        }
+        let mut seat = Seat { tenure: index, change: None };
+        if let Some(change) = change {
+            seat.change = Some(self.changes.len());
+            self.changes.push((index, Arc::clone(change)));
+        }
+        if let Some(reports) = reports {
+            self.reports.push((index, Arc::clone(reports)));
+        }
         seat
     }
 }

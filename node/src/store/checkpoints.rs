@@ -2,9 +2,10 @@
 //!
 //! **Invariant:** part 0 is written last and deleted first. So a checkpoint that is listed is whole.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
+use outpost_proto::id::Timestamp;
 use tokio::sync::OnceCell;
 
 use super::{
@@ -44,26 +45,26 @@ impl CheckpointTable {
         Ok(rows.into_iter().map(|mut row| (row.text(), row.text())).collect())
     }
 
-    /// Returns a checkpoint, and the time of its write in milliseconds since 1970.
-    pub(crate) async fn read(&self, folder: &str, name: &str) -> Result<(Bytes, u64), StoreError> {
+    /// Returns a checkpoint, and the time of its write.
+    pub(crate) async fn read(&self, folder: &str, name: &str) -> Result<(Bytes, Timestamp), StoreError> {
         const READ: &str =
             "SELECT parts, written_ms, bytes FROM outpost_checkpoints WHERE folder = $1 AND name = $2 AND part = $3";
         let database = self.database().await?;
         let mut content = Vec::new();
-        let mut written_ms = 0;
+        let mut written_at = Timestamp::MIN;
         for part in 0.. {
             // The digest of the checkpoint shows a missing part.
             let Some(mut row) = database.query(READ, vec![folder.into(), name.into(), part.into()]).await?.pop() else {
                 break;
             };
             let parts = row.number();
-            written_ms = row.number();
+            written_at = row.time();
             content.extend(row.bytes());
             if part + 1 == parts {
                 break;
             }
         }
-        Ok((content.into(), written_ms.cast_unsigned()))
+        Ok((content.into(), written_at))
     }
 
     pub(crate) async fn write(
@@ -71,31 +72,20 @@ impl CheckpointTable {
         folder: &str,
         name: &str,
         chunks: Vec<Bytes>,
-        now_ms: u64,
+        now: Timestamp,
     ) -> Result<(), StoreError> {
         const WRITE: &str = "INSERT INTO outpost_checkpoints VALUES ($1, $2, $3, $4, $5, $6)";
         let database = self.database().await?;
         let parts = chunks.iter().map(Bytes::len).sum::<usize>().div_ceil(PART) as i64;
-        let write = |part: i64, bytes| {
-            let written_ms = now_ms.cast_signed();
-            let values =
-                vec![folder.into(), name.into(), part.into(), parts.into(), written_ms.into(), Value::Bytes(bytes)];
-            database.update(WRITE, values)
-        };
-        let mut chunks = chunks.into_iter().peekable();
-        let mut next_part = || {
-            let mut bytes = Vec::new();
-            while let Some(chunk) = chunks.peek_mut().filter(|_| bytes.len() < PART) {
-                bytes.extend_from_slice(&chunk.copy_to_bytes(chunk.len().min(PART - bytes.len())));
-                chunks.next_if(Bytes::is_empty);
-            }
-            bytes
-        };
-        let first = next_part();
-        for part in 1..parts {
-            write(part, next_part()).await?;
+        let mut chunks = VecDeque::from(chunks);
+        let mut first = take_part(&mut chunks);
+        // Part 0 goes last, since it makes the checkpoint visible.
+        for part in (1..parts).chain([0]) {
+            let bytes = if part == 0 { std::mem::take(&mut first) } else { take_part(&mut chunks) };
+            let values = vec![folder.into(), name.into(), part.into(), parts.into(), now.into(), Value::Bytes(bytes)];
+            database.update(WRITE, values).await?;
         }
-        write(0, first).await.map(drop)
+        Ok(())
     }
 
     /// Deletes a checkpoint, and all parts with earlier names. A write that was cut off has left those.
@@ -106,4 +96,18 @@ impl CheckpointTable {
         while database.update(DELETE, vec![folder.into(), name.into()]).await? == 16 {}
         Ok(())
     }
+}
+
+/// Takes the bytes of one part from the front of `chunks`.
+fn take_part(chunks: &mut VecDeque<Bytes>) -> Vec<u8> {
+    let mut part = Vec::new();
+    while part.len() < PART
+        && let Some(chunk) = chunks.front_mut()
+    {
+        part.extend_from_slice(&chunk.split_to(chunk.len().min(PART - part.len())));
+        if chunk.is_empty() {
+            chunks.pop_front();
+        }
+    }
+    part
 }

@@ -9,7 +9,7 @@ use super::{
     batch::{Batch, Committed, Mark, Position, Seat, Tenure, Write},
     condition::Condition,
     database::Database,
-    engine::StoreError,
+    engine::{StoreError, Value},
     queue::Results,
 };
 use crate::machine::ClusterClock;
@@ -50,13 +50,15 @@ impl Committer {
     /// Returns the last batch that the store has confirmed, unless the node has yet to find out which store it has.
     pub(super) fn confirmed(&self) -> Option<Mark> {
         let numbers = self.numbers.lock();
-        numbers.confirmed.clone().filter(|_| numbers.is_enrolled)
+        if numbers.is_enrolled { numbers.confirmed.clone() } else { None }
     }
 
     /// Checks that an instance has raised its fence in the store as it is now.
     pub(super) fn check(&self, tenure: &Tenure) -> Result<(), StoreError> {
-        let is_current = tenure.era == self.condition.borrow().era;
-        is_current.then_some(()).ok_or_else(|| StoreError::Refused("it was restored or replaced".to_owned()))
+        if tenure.era != self.condition.borrow().era {
+            return Err(StoreError::Refused("it was restored or replaced".to_owned()));
+        }
+        Ok(())
     }
 
     /// The result of a write says whether the store has applied it. It leaves out a change whose entry has gone.
@@ -71,29 +73,31 @@ impl Committer {
             writer: self.writer.clone(),
             least: confirmed.position,
             position,
-            now_ms: self.clock.now().0.cast_signed(),
+            now: self.clock.now(),
             ..Batch::default()
         };
-        let seat = |write: &Write| {
-            write.tenure.as_ref().map(|tenure| self.check(tenure).map(|()| batch.add(tenure, write))).transpose()
-        };
-        let seats: Vec<Result<Option<Seat>, StoreError>> = writes.iter().map(seat).collect();
+        let mut seats = Vec::with_capacity(writes.len());
+        for write in &writes {
+            seats.push(self.add_to_batch(&mut batch, write));
+        }
         let changes = batch.changes.len();
         let began = Instant::now();
         let committed = self.database.bounded(self.database.engine.commit(Arc::new(batch))).await?;
-        let Some(Committed { held, repeats }) = committed else {
+        let Some(committed) = committed else {
             self.distrust();
             return Err(StoreError::Away("it lacks the node's last batch".to_owned()));
         };
         self.database.figures.commits.count(began.elapsed());
         self.database.figures.count_batch(changes);
         self.numbers.lock().confirmed = Some(Mark { position, ..confirmed });
-        let result = |seat: Option<Seat>| match seat {
-            Some(seat) if !held[seat.tenure] => Err(StoreError::Fenced),
-            Some(Seat { change: Some(change), .. }) => Ok(!repeats.contains(&change)),
-            _ => Ok(true),
-        };
-        Ok(seats.into_iter().map(|seat| result(seat?)).collect())
+        Ok(seats.into_iter().map(|seat| is_applied(seat?, &committed)).collect())
+    }
+
+    /// Adds a write to a batch. Returns `None` for a write that only asks for a batch.
+    fn add_to_batch(&self, batch: &mut Batch, write: &Write) -> Result<Option<Seat>, StoreError> {
+        let Some(tenure) = &write.tenure else { return Ok(None) };
+        self.check(tenure)?;
+        Ok(Some(batch.add(tenure, write)))
     }
 
     /// Notes that the store is not as the node has left it. The next attempt finds out what it is.
@@ -121,7 +125,8 @@ impl Committer {
             );
             return Err(StoreError::Refused(text));
         }
-        if numbers.confirmed.replace(stored.clone()).is_some_and(|confirmed| confirmed.is_lost_in(&stored)) {
+        let previous = numbers.confirmed.replace(stored.clone());
+        if previous.is_some_and(|confirmed| confirmed.is_lost_in(&stored)) {
             self.condition.send_modify(Condition::went_back);
         }
         numbers.is_enrolled = true;
@@ -131,10 +136,20 @@ impl Committer {
     async fn stored_position(&self) -> Result<Position, StoreError> {
         const READ: &str = "SELECT generation, batch FROM outpost_writers WHERE writer = $1";
         const ADD: &str = "INSERT INTO outpost_writers VALUES ($1, 0, 0) ON CONFLICT DO NOTHING";
-        let writer = || vec![self.writer.as_str().into()];
-        match self.database.query(READ, writer()).await?.pop() {
-            Some(mut row) => Ok(Position { generation: row.number(), batch: row.number() }),
-            None => self.database.update(ADD, writer()).await.map(|_| Position::default()),
+        let writer = Value::from(self.writer.as_str());
+        if let Some(mut row) = self.database.query(READ, vec![writer.clone()]).await?.pop() {
+            return Ok(Position { generation: row.number(), batch: row.number() });
         }
+        self.database.update(ADD, vec![writer]).await?;
+        Ok(Position::default())
+    }
+}
+
+/// Returns whether a committed batch has applied the write in `seat`.
+fn is_applied(seat: Option<Seat>, committed: &Committed) -> Result<bool, StoreError> {
+    match seat {
+        Some(seat) if !committed.held[seat.tenure] => Err(StoreError::Fenced),
+        Some(Seat { change: Some(change), .. }) => Ok(!committed.repeats.contains(&change)),
+        _ => Ok(true),
     }
 }

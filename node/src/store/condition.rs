@@ -15,7 +15,8 @@ pub(crate) struct Condition {
 
 impl Condition {
     pub(super) fn identified(&mut self, id: &str) {
-        if self.id.replace(id.to_owned()).is_some_and(|known| known != id) {
+        let previous = self.id.replace(id.to_owned());
+        if previous.is_some_and(|known| known != id) {
             self.era += 1;
         }
     }

@@ -65,7 +65,10 @@ impl Database {
         } else {
             timeout(self.timeout, disturbed).await.unwrap_or_else(|_| Err(StoreError::timed_out(self.timeout)))
         };
-        result.inspect_err(|error| self.figures.count_error(error))
+        if let Err(error) = &result {
+            self.figures.count_error(error);
+        }
+        result
     }
 
     pub(super) async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use outpost_proto::shard::Key;
+use outpost_proto::{id::Timestamp, shard::Key};
 
 use super::{
     batch::{Answer, Batch, CallDigest, Committed, Position, Row, Tenure},
@@ -47,6 +47,12 @@ impl From<i64> for Value {
     }
 }
 
+impl From<Timestamp> for Value {
+    fn from(time: Timestamp) -> Self {
+        Self::Number(sql_time(time))
+    }
+}
+
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
         Self::Text(text.to_owned())
@@ -57,6 +63,11 @@ impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Self {
         Self::Bytes(bytes.to_vec())
     }
+}
+
+/// Returns a time as the tables store it: in signed milliseconds since 1970.
+pub(super) fn sql_time(time: Timestamp) -> i64 {
+    i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
 /// A row of a result, read from left to right. The schema fixes the type of each column.
@@ -71,6 +82,10 @@ impl Columns {
     /// Returns the next column as a number. NULL counts as 0.
     pub(crate) fn number(&mut self) -> i64 {
         if let Some(Value::Number(number)) = self.0.next() { number } else { 0 }
+    }
+
+    pub(crate) fn time(&mut self) -> Timestamp {
+        Timestamp(self.number().cast_unsigned())
     }
 
     pub(crate) fn bytes(&mut self) -> Vec<u8> {

@@ -4,11 +4,12 @@
 //! sender.
 
 use bytes::Bytes;
-use outpost_proto::delivery::Attempts;
+use outpost_proto::{delivery::Attempts, id::Timestamp};
 use prost::Message as _;
 
-/// The due time of an entry that waits for an operator.
-pub(crate) const DEAD_LETTER: i64 = -1;
+/// The value of the column `due_ms` for an entry that waits for an operator. For other entries, the column has the earliest
+/// time of the next attempt, or 0 before the first one.
+pub(super) const DEAD_LETTER: i64 = -1;
 
 /// The name of an entry. Its receiver gets it with the call, in this encoding.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -52,15 +53,15 @@ pub(crate) struct Entry {
     pub(crate) id: EntryId,
     /// The key that has sent it.
     pub(crate) key: Vec<u8>,
-    /// The time of the sender's change, in milliseconds since 1970.
-    pub(crate) at_ms: i64,
+    /// The time of the sender's change.
+    pub(crate) sent_at: Timestamp,
     pub(crate) request: Bytes,
     /// The headers `traceparent` and `tracestate` with a space between them, as far as there are any.
     pub(crate) trace: String,
     /// The encoded attempts.
     pub(crate) attempts: Vec<u8>,
-    /// The earliest time of the next attempt: 0 before the first one, or [`DEAD_LETTER`].
-    pub(crate) due_ms: i64,
+    /// Whether the entry waits for an operator.
+    pub(crate) is_dead_letter: bool,
 }
 
 impl Entry {
@@ -78,7 +79,22 @@ impl Entry {
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) id: EntryId,
-    /// The encoded attempts. `None` deletes the entry, since it is delivered.
-    pub(crate) attempts: Option<Vec<u8>>,
-    pub(crate) due_ms: i64,
+    /// `None` deletes the entry, since it is delivered.
+    pub(crate) attempts: Option<Attempts>,
+}
+
+impl Report {
+    /// Returns the value of the column `attempts`.
+    pub(super) fn attempts_column(&self) -> Option<Vec<u8>> {
+        self.attempts.as_ref().map(Attempts::encode_to_vec)
+    }
+
+    /// Returns the value of the column `due_ms`.
+    pub(super) fn due_column(&self) -> i64 {
+        match &self.attempts {
+            Some(attempts) if attempts.is_dead_letter => DEAD_LETTER,
+            Some(attempts) => attempts.retry_ms.cast_signed(),
+            None => 0,
+        }
+    }
 }

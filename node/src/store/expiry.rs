@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use outpost_proto::id::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::database::Database;
@@ -17,30 +18,30 @@ const PAGE: i64 = 1000;
 
 /// Deletes old answers, by a clock that most nodes agree with. Never returns.
 pub(super) async fn run(database: &Database, cluster: &str, keep: Duration, clock: &ClusterClock) {
-    let wanted = async || clock.until_trusted().await.0.saturating_sub(keep.as_millis() as u64);
-    let mut cutoff_ms = wanted().await;
+    let mut cutoff = clock.until_trusted().await.saturating_sub(keep);
     loop {
         let began = Instant::now();
         sleep(INTERVAL).await;
-        cutoff_ms = next_cutoff(cutoff_ms, wanted().await, began.elapsed());
-        delete(database, cluster, cutoff_ms).await;
+        let wanted = clock.until_trusted().await.saturating_sub(keep);
+        cutoff = next_cutoff(cutoff, wanted, began.elapsed());
+        delete(database, cluster, cutoff).await;
     }
 }
 
 /// Returns the time before which answers may go. It catches up with a jump at twice the speed of real time.
-fn next_cutoff(last_ms: u64, wanted_ms: u64, passed: Duration) -> u64 {
-    wanted_ms.min(last_ms + 2 * passed.as_millis() as u64)
+fn next_cutoff(last: Timestamp, wanted: Timestamp, passed: Duration) -> Timestamp {
+    wanted.min(last.saturating_add(passed).saturating_add(passed))
 }
 
 /// Deletes the cluster's answers from before a time. After a failure, the next round does the rest.
-pub(super) async fn delete(database: &Database, cluster: &str, before_ms: u64) {
+pub(super) async fn delete(database: &Database, cluster: &str, before: Timestamp) {
     const DELETE: &str = "DELETE FROM outpost_answers WHERE (module, key, call) IN \
                           (SELECT module, key, call FROM outpost_answers \
                           WHERE at_ms < $1 AND module || '' IN (SELECT module FROM outpost_fence WHERE owner = $2) \
                           ORDER BY at_ms LIMIT $3)";
     // `|| ''` keeps the planners to the index of ages. By the primary key they would read all answers of a module.
-    let values = || vec![before_ms.cast_signed().into(), cluster.into(), PAGE.into()];
-    while database.update(DELETE, values()).await == Ok(PAGE as u64) {}
+    let values = vec![before.into(), cluster.into(), PAGE.into()];
+    while database.update(DELETE, values.clone()).await == Ok(PAGE as u64) {}
 }
 
 #[cfg(test)]
@@ -49,7 +50,8 @@ mod tests {
 
     #[test]
     fn cutoff_follows_a_clock_back_at_once_and_ahead_only_slowly() {
-        let wanted_ms = [1_000, 60_000, 9_000_000];
-        assert_eq!(wanted_ms.map(|wanted_ms| next_cutoff(50_000, wanted_ms, INTERVAL)), [1_000, 60_000, 70_000]);
+        let wanted = [1_000, 60_000, 9_000_000].map(Timestamp);
+        let cutoffs = wanted.map(|wanted| next_cutoff(Timestamp(50_000), wanted, INTERVAL));
+        assert_eq!(cutoffs, [1_000, 60_000, 70_000].map(Timestamp));
     }
 }

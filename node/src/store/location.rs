@@ -1,6 +1,6 @@
 //! Reads `store.url`, and chooses the engine.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc};
 
 use super::engine::Engine;
 use crate::config::Settings;
@@ -16,12 +16,30 @@ pub(crate) struct Location {
     pub(crate) place: String,
 }
 
+/// An unusable `store.url`. No message contains the password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LocationError {
+    #[error("it must begin with `sqlite:` or `postgres://`")]
+    UnknownScheme,
+    #[error("write `sqlite:PATH`, without options")]
+    InvalidSqliteUrl,
+    /// The path of the SQLite file can't be made absolute.
+    #[error(transparent)]
+    Path(#[from] io::Error),
+    #[cfg(feature = "postgres")]
+    #[error(transparent)]
+    InvalidPostgresUrl(#[from] super::postgres::UrlError),
+    #[cfg(not(feature = "sqlite"))]
+    #[error("SQLite needs the cargo feature `sqlite` of `outpost-rs`")]
+    SqliteDisabled,
+    #[cfg(not(feature = "postgres"))]
+    #[error("PostgreSQL needs the cargo feature `postgres` of `outpost-rs`")]
+    PostgresDisabled,
+}
+
 impl Location {
     /// Returns the location that the settings name, or `None` if the node has neither a URL nor a data directory.
-    ///
-    /// # Errors
-    /// The URL can't be used. The text is for people, and has no password.
-    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, String> {
+    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, LocationError> {
         let url = settings.store.url.expose();
         let location = match url.split_once(':') {
             _ if url.is_empty() => {
@@ -31,30 +49,30 @@ impl Location {
             _ if url == super::simulated::STORE => Ok(Self { engine: super::simulated::engine(), place: url.into() }),
             Some(("sqlite", ":memory:")) => sqlite(None),
             Some(("sqlite", path)) => match path.strip_prefix("//").unwrap_or(path) {
-                path if path.is_empty() || path.contains('?') => Err("write `sqlite:PATH`, without options".to_owned()),
+                path if path.is_empty() || path.contains('?') => Err(LocationError::InvalidSqliteUrl),
                 path => sqlite(Some(path.into())),
             },
             Some(("postgres" | "postgresql", _)) => postgres(settings),
-            _ => Err("it must begin with `sqlite:` or `postgres://`".to_owned()),
+            _ => Err(LocationError::UnknownScheme),
         };
         location.map(Some)
     }
 }
 
 #[cfg(feature = "sqlite")]
-fn sqlite(file: Option<PathBuf>) -> Result<Location, String> {
-    let file = file.map(std::path::absolute).transpose().map_err(|error| error.to_string())?;
+fn sqlite(file: Option<PathBuf>) -> Result<Location, LocationError> {
+    let file = file.map(std::path::absolute).transpose()?;
     let place = file.as_ref().map_or("sqlite::memory:".to_owned(), |file| format!("sqlite:{}", file.display()));
     Ok(Location { engine: Arc::new(super::sqlite::Sqlite::new(file)), place })
 }
 
 #[cfg(not(feature = "sqlite"))]
-fn sqlite(_: Option<PathBuf>) -> Result<Location, String> {
-    Err("SQLite needs the cargo feature `sqlite` of `outpost-rs`".to_owned())
+fn sqlite(_: Option<PathBuf>) -> Result<Location, LocationError> {
+    Err(LocationError::SqliteDisabled)
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(settings: &Settings) -> Result<Location, String> {
+fn postgres(settings: &Settings) -> Result<Location, LocationError> {
     let server = super::postgres::Server::new(&settings.store)?;
     Ok(Location {
         place: server.place(),
@@ -63,6 +81,6 @@ fn postgres(settings: &Settings) -> Result<Location, String> {
 }
 
 #[cfg(not(feature = "postgres"))]
-fn postgres(_: &Settings) -> Result<Location, String> {
-    Err("PostgreSQL needs the cargo feature `postgres` of `outpost-rs`".to_owned())
+fn postgres(_: &Settings) -> Result<Location, LocationError> {
+    Err(LocationError::PostgresDisabled)
 }

@@ -4,7 +4,7 @@
 
 use std::{
     fs::OpenOptions,
-    io::Write as _,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -21,12 +21,13 @@ pub(super) async fn read(data_dir: &Path) -> Option<Mark> {
 }
 
 pub(super) async fn write(data_dir: PathBuf, mark: Mark) {
-    let write = move || {
-        let text = format!("{:LENGTH$}", serde_json::to_string(&mark)?);
-        let mut file = OpenOptions::new().write(true).create(true).truncate(false).open(data_dir.join(FILE))?;
-        file.write_all(text.as_bytes())
-    };
-    if let Ok(Err(error)) = disk::blocking(write).await {
+    if let Ok(Err(error)) = disk::blocking(move || overwrite(&data_dir.join(FILE), &mark)).await {
         tracing::debug!(%error, "can't note the store's last batch in the data directory");
     }
+}
+
+fn overwrite(path: &Path, mark: &Mark) -> io::Result<()> {
+    let text = format!("{:LENGTH$}", serde_json::to_string(mark)?);
+    let mut file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    file.write_all(text.as_bytes())
 }

@@ -112,8 +112,10 @@ impl NodeStore {
 
     /// Notes the last confirmed batch for the node's next start.
     pub(crate) async fn write_mark(&self) {
-        if let Some((data_dir, mark)) = self.data_dir.clone().zip(self.confirmed()) {
-            mark::write(data_dir, mark).await;
+        if let Some(data_dir) = &self.data_dir
+            && let Some(mark) = self.confirmed()
+        {
+            mark::write(data_dir.clone(), mark).await;
         }
     }
 
@@ -143,8 +145,11 @@ impl NodeStore {
             self.commits.ask(Write::default(), 0).await?;
             return Err(StoreError::Away("a read lacks the node's last batch; do reads go to a standby?".to_owned()));
         }
-        let checked = lookups.iter().zip(loaded.found).map(|(it, found)| committer.check(&it.tenure).map(|()| found));
-        Ok(checked.collect())
+        let mut results = Vec::with_capacity(lookups.len());
+        for (lookup, found) in lookups.iter().zip(loaded.found) {
+            results.push(committer.check(&lookup.tenure).and(Ok(found)));
+        }
+        Ok(results)
     }
 
     /// Uses the store even if no shard does. So the node notices an outage, its end, and a restore.
@@ -172,10 +177,16 @@ impl NodeStore {
             let outage = self.commits.outage(WATCH_INTERVAL).or_else(|| self.loads.outage(WATCH_INTERVAL));
             self.condition.send_if_modified(|condition| {
                 // A store that was never reached keeps its last error.
-                let outage = outage.or_else(|| condition.outage.clone().filter(|_| condition.id.is_none()));
-                std::mem::replace(&mut condition.outage, outage) != condition.outage
+                if outage.is_none() && condition.id.is_none() {
+                    return false;
+                }
+                let is_modified = condition.outage != outage;
+                condition.outage = outage;
+                is_modified
             });
-            if std::mem::replace(&mut marked, self.confirmed()) != marked {
+            let confirmed = self.confirmed();
+            if confirmed != marked {
+                marked = confirmed;
                 self.write_mark().await;
             }
         }

@@ -1,11 +1,14 @@
 //! Reads the entries of the outbox, and changes them for operators.
 
-use outpost_proto::shard::{AsKey as _, HashRange, Key};
+use outpost_proto::{
+    id::Timestamp,
+    shard::{AsKey as _, HashRange, Key},
+};
 
 use super::{
     database::Database,
     engine::{Columns, StoreError, Value},
-    entry::{Entry, EntryId},
+    entry::{DEAD_LETTER, Entry, EntryId},
 };
 
 /// The most entries of a page.
@@ -21,7 +24,7 @@ pub(crate) struct BucketSummary {
     pub(crate) hash: u16,
     pub(crate) receiver: String,
     pub(crate) entries: u64,
-    pub(crate) oldest_ms: u64,
+    pub(crate) oldest: Timestamp,
     pub(crate) last_number: i64,
     pub(crate) dead_letters: u64,
 }
@@ -69,6 +72,17 @@ macro_rules! columns {
     };
 }
 
+fn read_bucket(mut row: Columns) -> BucketSummary {
+    BucketSummary {
+        hash: row.number() as u16,
+        receiver: row.text(),
+        entries: row.number().cast_unsigned(),
+        oldest: row.time(),
+        last_number: row.number(),
+        dead_letters: row.number().cast_unsigned(),
+    }
+}
+
 fn read_entry(module: &str, mut row: Columns) -> Entry {
     let module = module.to_owned();
     Entry {
@@ -82,11 +96,11 @@ fn read_entry(module: &str, mut row: Columns) -> Entry {
             method: row.text(),
         },
         key: row.bytes(),
-        at_ms: row.number(),
+        sent_at: row.time(),
         request: row.bytes().into(),
         trace: row.text(),
         attempts: row.bytes(),
-        due_ms: row.number(),
+        is_dead_letter: row.number() == DEAD_LETTER,
     }
 }
 
@@ -96,14 +110,6 @@ impl Database {
         const READ: &str = "SELECT hash, receiver, count(*), min(at_ms), max(number), count(CASE WHEN due_ms < 0 THEN 1 END) \
                             FROM outpost_outbox WHERE module = $1 AND (hash, receiver) > ($2, $3) AND hash <= $4 \
                             GROUP BY hash, receiver ORDER BY hash, receiver LIMIT $5";
-        let read = |mut row: Columns| BucketSummary {
-            hash: row.number() as u16,
-            receiver: row.text(),
-            entries: row.number().cast_unsigned(),
-            oldest_ms: row.number().cast_unsigned(),
-            last_number: row.number(),
-            dead_letters: row.number().cast_unsigned(),
-        };
         let mut buckets: Vec<BucketSummary> = Vec::new();
         loop {
             let hash = i64::from(buckets.last().map_or(range.first(), |last| last.hash));
@@ -112,7 +118,7 @@ impl Database {
                 vec![module.into(), hash.into(), receiver.into(), i64::from(range.last()).into(), CHUNK.into()];
             let rows = self.query(READ, values).await?;
             let is_last = rows.len() < CHUNK as usize;
-            buckets.extend(rows.into_iter().map(read));
+            buckets.extend(rows.into_iter().map(read_bucket));
             if is_last {
                 return Ok(buckets);
             }
@@ -173,11 +179,11 @@ impl Database {
         values.push(if only_dead_letters { 0 } else { i64::MAX }.into());
         values.push((limit as i64).into());
         let mut total = 0;
-        let read = |mut row: Columns| {
+        let mut entries = Vec::new();
+        for mut row in self.query(READ, values).await? {
             total = row.number().cast_unsigned();
-            read_entry(filter.module, row)
-        };
-        let entries = self.query(READ, values).await?.into_iter().map(read).collect();
+            entries.push(read_entry(filter.module, row));
+        }
         Ok((entries, total))
     }
 

@@ -17,7 +17,7 @@ use super::{
     dialect::Dialect,
     engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
 };
-pub(super) use server::Server;
+pub(super) use server::{Server, UrlError};
 use session::Lane;
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -54,15 +54,16 @@ fn parameters(values: &[Value]) -> Vec<Parameter<'_>> {
 }
 
 fn columns(row: &tokio_postgres::Row) -> Result<Columns, tokio_postgres::Error> {
-    let value = |(index, column): (usize, &tokio_postgres::Column)| {
+    let mut values = Vec::with_capacity(row.len());
+    for (index, column) in row.columns().iter().enumerate() {
         let value = match *column.type_() {
             Type::INT8 => row.try_get::<_, Option<i64>>(index)?.map(Value::Number),
             Type::BYTEA => row.try_get::<_, Option<&[u8]>>(index)?.map(Value::from),
             _ => row.try_get::<_, Option<&str>>(index)?.map(|text| text.as_bytes().into()),
         };
-        Ok(value.unwrap_or(Value::Null))
-    };
-    row.columns().iter().enumerate().map(value).collect::<Result<_, _>>().map(Columns::new)
+        values.push(value.unwrap_or(Value::Null));
+    }
+    Ok(Columns::new(values))
 }
 
 #[async_trait::async_trait]
@@ -138,16 +139,16 @@ async fn load(
     let rows = client.query_typed("SELECT * FROM outpost_load($1, $2, $3, $4, $5)", &parameters).await?;
     let mut loaded = Loaded { position: Position::default(), found: Vec::new() };
     for (lookup, row) in lookups.iter().zip(rows) {
-        let number = |column| row.try_get::<_, Option<i64>>(column);
-        if let Some((generation, batch)) = number("generation")?.zip(number("batch")?) {
+        if let (Some(generation), Some(batch)) = (row.try_get("generation")?, row.try_get("batch")?) {
             loaded.position = Position { generation, batch };
         }
         let mut found = Found::default();
-        if let Some(version) = number("version")? {
+        if let Some(version) = row.try_get("version")? {
             let state: String = row.try_get("state")?;
             found.row = Some(Row { version, state: state.into_bytes(), reminders: row.try_get("reminders")? });
         }
-        if let Some((call, _)) = lookup.call.zip(number("at_ms")?) {
+        let has_answer = row.try_get::<_, Option<i64>>("at_ms")?.is_some();
+        if has_answer && let Some(call) = lookup.call {
             found.answer = Some(Answer { call, response: row.try_get("response")? });
         }
         loaded.found.push(found);

@@ -157,7 +157,10 @@ impl<Q: Clone, A> Queue<Q, A> {
         let mut waiting = self.waiting.lock();
         let mut group = Vec::new();
         let mut bytes = 0;
-        while let Some(job) = waiting.pop_front_if(|_| group.len() < MAX_REQUESTS && bytes < MAX_BYTES) {
+        while group.len() < MAX_REQUESTS
+            && bytes < MAX_BYTES
+            && let Some(job) = waiting.pop_front()
+        {
             bytes += job.bytes;
             group.push(job);
         }

@@ -1,6 +1,9 @@
 //! Reads many entities of a module, a page at a time: for reminders that are due, and for operators.
 
-use outpost_proto::shard::{AsKey as _, HashRange, Key};
+use outpost_proto::{
+    id::Timestamp,
+    shard::{AsKey as _, HashRange, Key},
+};
 
 use super::{
     batch::Row,
@@ -12,7 +15,7 @@ use super::{
 #[derive(Debug, Clone)]
 pub(crate) struct DueEntity {
     pub(crate) key: Key,
-    pub(crate) due_ms: i64,
+    pub(crate) due: Timestamp,
     /// The encoded reminders.
     pub(crate) reminders: Vec<u8>,
 }
@@ -22,37 +25,60 @@ pub(crate) struct DueEntity {
 pub(crate) struct ListedEntity {
     pub(crate) key: Key,
     pub(crate) row: Row,
-    pub(crate) changed_ms: i64,
+    pub(crate) changed_at: Timestamp,
     pub(crate) reminder_count: i64,
 }
 
 /// A place in the order of the due times. A page begins behind it.
 #[derive(Debug, Clone)]
 pub(crate) struct DueCursor {
-    due_ms: i64,
+    /// `None` is before all times.
+    due: Option<Timestamp>,
     hash: i64,
     key: Key,
 }
 
 impl DueCursor {
+    /// Returns the place before all entities.
+    pub(crate) fn start() -> Self {
+        Self { due: None, hash: i64::MAX, key: Key::new("") }
+    }
+
     /// Returns the place behind all entities that are due at a time.
-    pub(crate) fn behind_time(due_ms: i64) -> Self {
-        Self { due_ms, hash: i64::MAX, key: Key::new("") }
+    pub(crate) fn behind_time(due: Timestamp) -> Self {
+        Self { due: Some(due), ..Self::start() }
     }
 
     pub(crate) fn behind(entity: &DueEntity) -> Self {
-        Self { due_ms: entity.due_ms, hash: entity.key.key_hash().into(), key: entity.key.clone() }
+        Self { due: Some(entity.due), hash: entity.key.key_hash().into(), key: entity.key.clone() }
+    }
+}
+
+impl DueEntity {
+    fn read(mut row: Columns) -> Self {
+        Self { key: Key::new(&row.bytes()), due: row.time(), reminders: row.bytes() }
+    }
+}
+
+impl ListedEntity {
+    fn read(mut row: Columns) -> Self {
+        Self {
+            key: Key::new(&row.bytes()),
+            row: Row { version: row.number(), state: row.bytes(), reminders: row.bytes() },
+            changed_at: row.time(),
+            reminder_count: row.number(),
+        }
     }
 }
 
 impl Database {
-    /// Returns the next entities in a range of hashes that are due by `until_ms`.
+    /// Returns the next entities in a range of hashes that are due by `until`.
     pub(crate) async fn due(
         &self,
         module: &str,
         range: HashRange,
         cursor: &DueCursor,
-        until_ms: i64,
+        until: Timestamp,
         limit: usize,
     ) -> Result<Vec<DueEntity>, StoreError> {
         // `hash + 0` keeps the planners away from the primary key, where they would read the whole shard.
@@ -61,17 +87,15 @@ impl Database {
                             AND hash + 0 BETWEEN $6 AND $7 ORDER BY due_ms, hash, key LIMIT $8";
         let values = vec![
             module.into(),
-            cursor.due_ms.into(),
+            cursor.due.map_or(Value::Number(-1), Value::from),
             cursor.hash.into(),
             cursor.key.as_bytes().into(),
-            until_ms.into(),
+            until.into(),
             i64::from(range.first()).into(),
             i64::from(range.last()).into(),
             (limit as i64).into(),
         ];
-        let read =
-            |mut row: Columns| DueEntity { key: Key::new(&row.bytes()), due_ms: row.number(), reminders: row.bytes() };
-        Ok(self.query(READ, values).await?.into_iter().map(read).collect())
+        Ok(self.query(READ, values).await?.into_iter().map(DueEntity::read).collect())
     }
 
     /// Returns the entities behind a key, in the order of their hashes. A page ends once it has a megabyte.
@@ -113,12 +137,6 @@ impl Database {
     }
 
     async fn listed(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<ListedEntity>, StoreError> {
-        let read = |mut row: Columns| ListedEntity {
-            key: Key::new(&row.bytes()),
-            row: Row { version: row.number(), state: row.bytes(), reminders: row.bytes() },
-            changed_ms: row.number(),
-            reminder_count: row.number(),
-        };
-        Ok(self.query(statement, values).await?.into_iter().map(read).collect())
+        Ok(self.query(statement, values).await?.into_iter().map(ListedEntity::read).collect())
     }
 }

@@ -118,9 +118,9 @@ impl ShardStore {
     }
 
     fn tenure(&self) -> Result<Arc<Tenure>, StoreError> {
-        let too_early =
-            || StoreError::Refused("the instance does not serve yet; wait for `Context::on_activate`".to_owned());
-        self.tenure.load_full().ok_or_else(too_early)
+        self.tenure.load_full().ok_or_else(|| {
+            StoreError::Refused("the instance does not serve yet; wait for `Context::on_activate`".to_owned())
+        })
     }
 }
 

@@ -43,8 +43,7 @@ pub fn take_store_down(is_down: bool) {
 #[must_use]
 pub fn stored_entity(module: &str, key: &Key) -> Option<(Vec<u8>, Vec<u8>)> {
     const READ: &str = "SELECT state, reminders FROM outpost_entities WHERE module = ?1 AND key = ?2";
-    let read = |row: &rusqlite::Row<'_>| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?));
-    DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
+    peek_row(READ, module, key, |row| Ok((row.get::<_, String>(0)?.into_bytes(), row.get(1)?)))
 }
 
 /// The state of the oldest call that an entity has sent.
@@ -60,10 +59,18 @@ pub enum FirstEntry {
 #[must_use]
 pub fn first_entry(module: &str, key: &Key) -> Option<FirstEntry> {
     const READ: &str = "SELECT due_ms FROM outpost_outbox WHERE module = ?1 AND key = ?2 ORDER BY number LIMIT 1";
-    let read = |row: &rusqlite::Row<'_>| {
-        Ok(if row.get::<_, i64>(0)? == DEAD_LETTER { FirstEntry::DeadLetter } else { FirstEntry::Due })
-    };
-    DATABASE.with(|database| database.peek(|sql| sql.query_one(READ, (module, key.as_bytes()), read).ok()))?
+    let due: i64 = peek_row(READ, module, key, |row| row.get(0))?;
+    Some(if due == DEAD_LETTER { FirstEntry::DeadLetter } else { FirstEntry::Due })
+}
+
+/// Reads the one row that a statement selects for an entity.
+fn peek_row<T>(
+    statement: &str,
+    module: &str,
+    key: &Key,
+    read: impl FnOnce(&rusqlite::Row<'_>) -> rusqlite::Result<T>,
+) -> Option<T> {
+    DATABASE.with(|database| database.peek(|sql| sql.query_one(statement, (module, key.as_bytes()), read).ok()))?
 }
 
 pub(super) fn engine() -> Arc<dyn Engine> {

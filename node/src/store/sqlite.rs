@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_proto::shard::AsKey as _;
+use outpost_proto::{id::Timestamp, shard::AsKey as _};
 use rusqlite::{
     Connection, ErrorCode, OptionalExtension as _, Params, Transaction, TransactionBehavior, params, params_from_iter,
     types::{Value as SqlValue, ValueRef},
@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use super::{
     batch::{Answer, Batch, Change, Committed, Position, Row},
     dialect::Dialect,
-    engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
+    engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value, sql_time},
     entry::{Entry, EntryId, Report},
 };
 use crate::machine::disk;
@@ -55,9 +55,11 @@ struct OpenFile {
 impl Sqlite {
     pub(super) fn new(file: Option<PathBuf>) -> Self {
         let writes = FileLane::default();
-        // Each connection would have a memory of its own.
-        let lane = || if file.is_some() { FileLane::default() } else { Arc::clone(&writes) };
-        Self { loads: lane(), scans: lane(), writes, file }
+        if file.is_none() {
+            // Each connection would have a memory of its own.
+            return Self { file, loads: Arc::clone(&writes), scans: Arc::clone(&writes), writes };
+        }
+        Self { file, writes, loads: FileLane::default(), scans: FileLane::default() }
     }
 
     /// Lets the simulation look at the tables.
@@ -75,21 +77,29 @@ impl Sqlite {
     ) -> Result<T, StoreError> {
         let mut lane = Arc::clone(lane).lock_owned().await;
         let file = self.file.clone();
-        let run = move || {
-            let open = match &mut *lane {
-                Some(open) => open,
-                closed => closed.insert(OpenFile::open(file.as_deref())?),
-            };
-            let done = open.transact(behavior, work);
-            // SQLite goes on with a file that was deleted or replaced, and nobody would ever read its commits.
-            if open.inode != file.as_deref().and_then(inode) {
-                *lane = None;
-                return Err(StoreError::Away("its file was deleted or replaced".to_owned()));
-            }
-            done
-        };
-        disk::blocking(run).await.map_err(|error| StoreError::Away(error.to_string()))?
+        let done = disk::blocking(move || transact_blocking(&mut lane, file.as_deref(), behavior, work)).await;
+        done.map_err(|error| StoreError::Away(error.to_string()))?
     }
+}
+
+/// Runs work in a transaction on a lane's connection, and opens that connection first if it is closed.
+fn transact_blocking<T>(
+    lane: &mut Option<OpenFile>,
+    file: Option<&Path>,
+    behavior: TransactionBehavior,
+    work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
+) -> Result<T, StoreError> {
+    let open = match &mut *lane {
+        Some(open) => open,
+        closed => closed.insert(OpenFile::open(file)?),
+    };
+    let done = open.transact(behavior, work);
+    // SQLite goes on with a file that was deleted or replaced, and nobody would ever read its commits.
+    if open.inode != file.and_then(inode) {
+        *lane = None;
+        return Err(StoreError::Away("its file was deleted or replaced".to_owned()));
+    }
+    done
 }
 
 impl OpenFile {
@@ -102,11 +112,13 @@ impl OpenFile {
         let mut connection = Connection::open(file).map_err(error)?;
         connection.busy_handler(Some(wait_for_lock)).map_err(error)?;
         // This change does not wait for the lock by itself.
-        let mut tries = 0..BUSY_TRIES;
+        let mut tries = 0;
         while let Err(failed) = connection.execute_batch("PRAGMA journal_mode = WAL") {
-            if !is_busy(&failed) || !tries.next().is_some_and(wait_for_lock) {
+            if !is_busy(&failed) || tries == BUSY_TRIES {
                 return Err(error(failed));
             }
+            std::thread::sleep(BUSY_PAUSE);
+            tries += 1;
         }
         let settings = "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_size_limit = 67108864; \
                         PRAGMA wal_autocheckpoint = 4000";
@@ -128,7 +140,8 @@ impl OpenFile {
         let transaction = self.connection.transaction_with_behavior(behavior).map_err(error)?;
         let done = work(&transaction).map_err(error)?;
         transaction.commit().map_err(error)?;
-        self.check_log().map(|()| done)
+        self.check_log()?;
+        Ok(done)
     }
 
     /// Notices a log that was deleted, whose commits a crash would lose. The connection has the only way to those commits.
@@ -208,14 +221,16 @@ fn parameters(values: Vec<Value>) -> impl Params {
 }
 
 fn columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<Columns> {
-    let value = |index| {
-        row.get_ref(index).map(|value| match value {
+    let count = row.as_ref().column_count();
+    let mut values = Vec::with_capacity(count);
+    for index in 0..count {
+        values.push(match row.get_ref(index)? {
             ValueRef::Integer(number) => Value::Number(number),
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.into(),
             ValueRef::Null | ValueRef::Real(_) => Value::Null,
-        })
-    };
-    (0..row.as_ref().column_count()).map(value).collect::<Result<_, _>>().map(Columns::new)
+        });
+    }
+    Ok(Columns::new(values))
 }
 
 #[async_trait::async_trait]
@@ -229,15 +244,11 @@ impl Engine for Sqlite {
     }
 
     async fn query(&self, statement: &'static str, values: Vec<Value>) -> Result<Vec<Columns>, StoreError> {
-        let query = move |sql: &Transaction<'_>| {
-            sql.prepare_cached(&numbered(statement))?.query_map(parameters(values), columns)?.collect()
-        };
-        self.transact(&self.scans, TransactionBehavior::Deferred, query).await
+        self.transact(&self.scans, TransactionBehavior::Deferred, move |sql| query(sql, statement, values)).await
     }
 
     async fn update(&self, statement: &'static str, values: Vec<Value>) -> Result<u64, StoreError> {
-        let update = move |sql: &Transaction<'_>| sql.prepare_cached(&numbered(statement))?.execute(parameters(values));
-        Ok(self.transact(&self.writes, TransactionBehavior::Immediate, update).await? as u64)
+        self.transact(&self.writes, TransactionBehavior::Immediate, move |sql| update(sql, statement, values)).await
     }
 
     async fn commit(&self, batch: Arc<Batch>) -> Result<Option<Committed>, StoreError> {
@@ -245,21 +256,31 @@ impl Engine for Sqlite {
     }
 
     async fn load(&self, writer: String, lookups: Vec<Lookup>) -> Result<Loaded, StoreError> {
-        let load = move |sql: &Transaction<'_>| {
-            let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_writers WHERE writer = ?1")?;
-            let position = own.query_one([writer], |row| Ok(Position { generation: row.get(0)?, batch: row.get(1)? }));
-            let found = lookups.iter().map(|lookup| look_up(sql, lookup)).collect::<Result<_, _>>()?;
-            Ok(Loaded { position: position.optional()?.unwrap_or_default(), found })
-        };
-        self.transact(&self.loads, TransactionBehavior::Deferred, load).await
+        self.transact(&self.loads, TransactionBehavior::Deferred, move |sql| load(sql, &writer, &lookups)).await
     }
+}
+
+fn query(sql: &Connection, statement: &str, values: Vec<Value>) -> rusqlite::Result<Vec<Columns>> {
+    sql.prepare_cached(&numbered(statement))?.query_map(parameters(values), columns)?.collect()
+}
+
+fn update(sql: &Connection, statement: &str, values: Vec<Value>) -> rusqlite::Result<u64> {
+    let changed = sql.prepare_cached(&numbered(statement))?.execute(parameters(values))?;
+    Ok(changed as u64)
+}
+
+fn load(sql: &Connection, writer: &str, lookups: &[Lookup]) -> rusqlite::Result<Loaded> {
+    let mut own = sql.prepare_cached("SELECT generation, batch FROM outpost_writers WHERE writer = ?1")?;
+    let position = own.query_one([writer], |row| Ok(Position { generation: row.get(0)?, batch: row.get(1)? }));
+    let found = lookups.iter().map(|lookup| look_up(sql, lookup)).collect::<Result<_, _>>()?;
+    Ok(Loaded { position: position.optional()?.unwrap_or_default(), found })
 }
 
 fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>> {
     const COUNT: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let Batch { writer, least, position, now_ms, tenures, changes, reports } = batch;
+    let Batch { writer, least, position, now, tenures, changes, reports } = batch;
     let positions = params![writer, least.generation, least.batch, position.generation, position.batch];
     if sql.prepare_cached(COUNT)?.execute(positions)? == 0 {
         return Ok(None);
@@ -271,11 +292,11 @@ fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>
     for (index, (place, change)) in changes.iter().enumerate().filter(|(_, (place, _))| held[*place]) {
         match &change.taken {
             Some(id) if !delete_entry(sql, id)? => repeats.push(index),
-            _ => write(sql, tenures[*place].shard.module(), change, *now_ms)?,
+            _ => write(sql, tenures[*place].shard.module(), change, *now)?,
         }
     }
-    for news in reports.iter().filter(|(place, _)| held[*place]).flat_map(|(_, reports)| &**reports) {
-        report(sql, news)?;
+    for report in reports.iter().filter(|(place, _)| held[*place]).flat_map(|(_, reports)| &**reports) {
+        apply_report(sql, report)?;
     }
     Ok(Some(Committed { held, repeats }))
 }
@@ -288,35 +309,38 @@ fn delete_entry(sql: &Connection, id: &EntryId) -> rusqlite::Result<bool> {
     Ok(sql.prepare_cached(DELETE)?.execute(values)? > 0)
 }
 
-fn report(sql: &Connection, Report { id, attempts, due_ms }: &Report) -> rusqlite::Result<()> {
+fn apply_report(sql: &Connection, report: &Report) -> rusqlite::Result<()> {
     const UPDATE: &str = "UPDATE outpost_outbox SET attempts = ?7, due_ms = ?8 \
                           WHERE module = ?1 AND hash = ?2 AND receiver = ?3 AND stream = ?4 AND number = ?5 AND nonce = ?6";
-    let Some(attempts) = attempts else { return delete_entry(sql, id).map(drop) };
-    let values = params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce, attempts, due_ms];
+    let id = &report.id;
+    let Some(attempts) = report.attempts_column() else { return delete_entry(sql, id).map(drop) };
+    let values =
+        params![id.module, id.hash(), id.receiver, id.stream, id.number, id.nonce, attempts, report.due_column()];
     sql.prepare_cached(UPDATE)?.execute(values).map(drop)
 }
 
-fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqlite::Result<()> {
+fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rusqlite::Result<()> {
     const WRITE: &str = "INSERT INTO outpost_entities VALUES (?1, ?2, ?3, ?4, CAST(?5 AS TEXT), ?6, ?7, ?8, ?9) \
                          ON CONFLICT DO UPDATE SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, \
                          reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
     const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
-    let Change { key, row, reminder_count, due_ms, answer, sent, .. } = change;
+    let Change { key, row, reminder_count, due, answer, sent, .. } = change;
+    let now = sql_time(now);
     let hash = key.key_hash();
     let key = key.as_bytes();
     match row {
         Some(Row { version, state, reminders }) => {
-            let values = params![module, hash, key, version, state, now_ms, reminders, reminder_count, due_ms];
+            let values = params![module, hash, key, version, state, now, reminders, reminder_count, due.map(sql_time)];
             sql.prepare_cached(WRITE)?.execute(values)?
         }
         None => sql.prepare_cached(DELETE)?.execute(params![module, hash, key])?,
     };
     if let Some(Answer { call, response }) = answer {
-        sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now_ms, response])?;
+        sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now, response])?;
     }
-    for Entry { id, at_ms, request, trace, .. } in sent.iter().map(Arc::as_ref) {
+    for Entry { id, sent_at, request, trace, .. } in sent.iter().map(Arc::as_ref) {
         let values = params![
             module,
             hash,
@@ -324,7 +348,7 @@ fn write(sql: &Connection, module: &str, change: &Change, now_ms: i64) -> rusqli
             id.stream,
             id.number,
             id.nonce,
-            at_ms,
+            sql_time(*sent_at),
             &request[..],
             trace,
             id.method,

@@ -2,7 +2,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use outpost_proto::{
-    id::{Incarnation, ModuleName, NodeId},
+    id::{Incarnation, ModuleName, NodeId, Timestamp},
     shard::Key,
 };
 use parking_lot::Mutex;
@@ -71,7 +71,7 @@ fn change(state: &str) -> Change {
         key: Key::new("ada"),
         row: row(state),
         reminder_count: 0,
-        due_ms: None,
+        due: None,
         answer: None,
         sent: Vec::new(),
         taken: None,
@@ -143,7 +143,7 @@ async fn cluster_expires_only_its_own_old_answers() {
                 INSERT INTO outpost_answers VALUES \
                 ('cart', x'00', x'01', 5, NULL), ('cart', x'00', x'02', 20, NULL), ('bank', x'00', x'03', 6, NULL)";
     database.engine.script(rows.to_owned()).await.unwrap();
-    expiry::delete(&database, "blue", 10).await;
+    expiry::delete(&database, "blue", Timestamp(10)).await;
     let left = database.query("SELECT at_ms FROM outpost_answers ORDER BY at_ms", Vec::new()).await.unwrap();
     assert_eq!(left.into_iter().map(|mut row| row.number()).collect::<Vec<_>>(), [6, 20]);
 }
@@ -154,12 +154,12 @@ async fn checkpoint_of_many_parts_is_read_whole_and_leaves_no_part() {
     let table = CheckpointTable::new(Arc::clone(&database));
     let chunks = [3, 0, 5 << 19, 1 << 19].map(|size| (0..size).map(|at| (at % 251) as u8).collect::<Bytes>());
     for name in ["1", "2"] {
-        table.write("blue/cart", name, chunks.to_vec(), 7).await.unwrap();
+        table.write("blue/cart", name, chunks.to_vec(), Timestamp(7)).await.unwrap();
     }
-    table.write("blue/cart.1", "1", vec![Bytes::from("x")], 7).await.unwrap();
+    table.write("blue/cart.1", "1", vec![Bytes::from("x")], Timestamp(7)).await.unwrap();
     table.delete("blue/cart", "1").await.unwrap();
     assert_eq!(table.list(Some("blue/cart"), 10).await.unwrap(), [("blue/cart".to_owned(), "2".to_owned())]);
-    assert!(table.read("blue/cart", "2").await.unwrap() == (chunks.concat().into(), 7));
+    assert!(table.read("blue/cart", "2").await.unwrap() == (chunks.concat().into(), Timestamp(7)));
     let mut rows = database.query("SELECT count(*) FROM outpost_checkpoints", Vec::new()).await.unwrap();
     assert_eq!(rows[0].number(), 5);
 }

@@ -165,12 +165,11 @@ impl History {
 
     /// Returns the present troubles of the module and its tasks, the worst first.
     pub(super) fn troubles(&self, now: Tick) -> impl Iterator<Item = String> {
-        let is_recent = move |at: &Tick| now - *at < OVER_AFTER;
-        let failure = self.unmended.iter().filter(move |(at, _)| is_recent(at)).map(|(_, text)| text.clone());
+        let failure = self.unmended.iter().filter(move |(at, _)| now - *at < OVER_AFTER).map(|(_, text)| text.clone());
         let tasks = self.tasks.iter().filter_map(move |(name, task)| match (task.state(), &task.last_error) {
             (TaskState::Failed, Some((_, error))) => Some(format!("task `{name}` has failed for good: {error}")),
             (TaskState::Stopped, _) => Some(format!("task `{name}` is stopped (`stopped_tasks` of the placement)")),
-            (state, Some((at, error))) if state == TaskState::Restarting || is_recent(at) => {
+            (state, Some((at, error))) if state == TaskState::Restarting || now - *at < OVER_AFTER => {
                 Some(format!("task `{name}` has failed {}: {error}", times(task.failures)))
             }
             (TaskState::Ended, _) if task.end.is_some() => Some(format!("task `{name}` has ended without an error")),

@@ -169,13 +169,13 @@ impl Problems {
     /// Describes the kinds that were ever reported. With `all`, the others too, so that their metrics begin at 0.
     pub(super) fn report(&self, all: bool) -> Vec<admin::SupervisedProblem> {
         let listed = Problem::ALL.iter().filter(|problem| all || self.failures.contains_key(problem));
-        let describe = |problem: &Problem| admin::SupervisedProblem {
+        let described = listed.map(|problem| admin::SupervisedProblem {
             kind: problem.kind().to_owned(),
             shards: self.present.get(problem).map_or(0, |shards| shards.len() as u64),
             failures: self.failures.get(problem).copied().unwrap_or_default(),
             text: self.line(*problem).unwrap_or_default(),
-        };
-        listed.map(describe).collect()
+        });
+        described.collect()
     }
 }
 

@@ -51,12 +51,15 @@ impl Stalls {
     /// Returns the stalls of a sample.
     pub(crate) fn look(&mut self, sample: u64, holds: Vec<Hold>) -> Vec<Stall> {
         self.known.retain(|_, seen| sample - *seen <= REMEMBERED);
-        let long = holds.into_iter().filter(|hold| time(sample - hold.since) >= self.threshold);
-        let stall = |hold: Hold| {
-            let reported = self.known.insert(hold, sample).map_or(Duration::ZERO, |seen| time(seen - hold.since));
-            Stall { site: hold.site, held: time(sample - hold.since), reported }
-        };
-        long.map(stall).collect()
+        let mut stalls = Vec::new();
+        for hold in holds {
+            let held = time(sample - hold.since);
+            if held >= self.threshold {
+                let reported = self.known.insert(hold, sample).map_or(Duration::ZERO, |seen| time(seen - hold.since));
+                stalls.push(Stall { site: hold.site, held, reported });
+            }
+        }
+        stalls
     }
 
     /// Returns for how long no shared worker has begun anything. `moved` says whether one has since the last sample.

@@ -100,7 +100,9 @@ impl Record {
     /// Says in one line why instances among the `hosted` do not serve. Forgets the failures of the others.
     fn failure(&mut self, hosted: &[&ModuleName]) -> Option<String> {
         for (shard, standing) in &mut self.standings {
-            standing.failure.take_if(|_| hosted.binary_search(&shard).is_err());
+            if hosted.binary_search(&shard).is_err() {
+                standing.failure = None;
+            }
         }
         let mut failures = self.standings.values().filter_map(|standing| standing.failure.as_ref());
         let first = failures.next()?;
@@ -179,32 +181,32 @@ impl Supervisor {
         {
             return false;
         }
-        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let usual = self.facts.queue_limits;
         let limits = QueueLimits {
             wait: budget.queue_timeout.unwrap_or(QUEUE_TIMEOUT),
-            most: budget.queue.map_or(usual.most, size),
-            most_bytes: budget.queue_bytes.map_or(usual.most_bytes, size),
+            most: budget.queue.map_or(usual.most, saturating_usize),
+            most_bytes: budget.queue_bytes.map_or(usual.most_bytes, saturating_usize),
         };
-        let pool = of_pool.and(budget.concurrency).map(size).map(|concurrency| {
+        let pool = of_pool.and(budget.concurrency).map(saturating_usize).map(|concurrency| {
             let same = before.pool.filter(|pool| (pool.concurrency, pool.limits) == (concurrency, limits));
             same.unwrap_or_else(|| Pool::new(concurrency, limits))
         });
         // A pool's queue is at its callers. A call with a seat waits here only for a cancelled one that still computes.
         let limits = if pool.is_some() { QueueLimits { wait: limits.wait, ..usual } } else { limits };
-        let limiter = budget.concurrency.map(size).map(|concurrency| {
+        let limiter = budget.concurrency.map(saturating_usize).map(|concurrency| {
             let same = before.limiter.filter(|limiter| limiter.limits() == (concurrency, limits));
             same.unwrap_or_else(|| Limiter::new(concurrency, limits))
         });
-        let executor = match budget.threads.map(size) {
+        let executor = match budget.threads.map(saturating_usize) {
             None | Some(0) => None,
             Some(_) if before.budget.threads == budget.threads => before.executor,
-            Some(count) => Threads::for_module(self.module().as_str(), count)
-                .inspect_err(|error| {
-                    self.report_failure(&format!("can't start {count} threads, and shares the workers: {error}"))
-                })
-                .ok()
-                .map(|threads| Executor::new(threads, Threads::current())),
+            Some(count) => match Threads::for_module(self.module().as_str(), count) {
+                Ok(threads) => Some(Executor::new(threads, Threads::current())),
+                Err(error) => {
+                    self.report_failure(&format!("can't start {count} threads, and shares the workers: {error}"));
+                    None
+                }
+            },
         };
         self.terms.send_replace(Terms { budget, restarts, named_tasks: own.stopped_tasks, limiter, executor, pool });
         true
@@ -513,8 +515,8 @@ impl Supervisor {
         let limit = self.limit();
         let shares = self.threads() == 0;
         let (mut record, now) = self.record();
-        let stall =
-            record.history.worst_stall(now).filter(|_| shares).map(|stall| format!("{stall}; {}", self.advice()));
+        let stall = if shares { record.history.worst_stall(now) } else { None };
+        let stall = stall.map(|stall| format!("{stall}; {}", self.advice()));
         let misspelt = stopped.iter().flatten().find_map(|name| record.history.unknown_task(name));
         let threadless = (wants_threads && shares).then(|| "the module's own threads did not start".to_owned());
         let mut symptoms: Vec<_> = record.problems.lines().map(|(it, line)| Symptom::new(it.kind(), line)).collect();
@@ -601,4 +603,8 @@ impl Supervisor {
 /// Returns the subject of a sentence about a module or a shard.
 fn subject(name: &ModuleName) -> String {
     if name.is_shard() { format!("shard {name}") } else { "the module".to_owned() }
+}
+
+fn saturating_usize(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
 }

@@ -65,7 +65,9 @@ impl<T: Message> Backlog<T> {
         let mut waiting = self.waiting.lock();
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while let Some(item) = waiting.items.pop_front_if(|_| bytes < BATCH_BYTES) {
+        while bytes < BATCH_BYTES
+            && let Some(item) = waiting.items.pop_front()
+        {
             bytes += size(&item);
             batch.push(item);
         }

@@ -49,7 +49,8 @@ pub(crate) async fn follow(hub: &Hub, link: Arc<Link>) -> Result<(), Status> {
                 Item::GapInAllKeys(_) => hub.tell_gap(),
                 Item::Synced(number) => {
                     // Only now does that node know all keys. What it has sent before is lost.
-                    if first.take_if(|first| number >= *first).is_some() {
+                    if first.is_some_and(|first| number >= first) {
+                        first = None;
                         hub.tell_gap();
                     }
                     source.confirm(number);

@@ -130,9 +130,15 @@ impl Topic {
         }
         let item = item.map(|message| self.unread.track(message, bytes));
         let delivery = Delivery { position: self.unread.advance(), item };
-        let gaps = listeners.inboxes.iter().filter(|(_, inbox)| inbox.push(delivery.clone())).count();
+        let mut gaps = 0;
+        for (_, inbox) in &listeners.inboxes {
+            let is_new_gap = inbox.push(delivery.clone());
+            if is_new_gap {
+                gaps += 1;
+            }
+        }
         if gaps > 0 {
-            self.figures.gaps.fetch_add(gaps as u64, Relaxed);
+            self.figures.gaps.fetch_add(gaps, Relaxed);
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Dispatch, Search};
 use crate::{
     call::{
         attempt::{Attempt, Retry},
-        external::ExternalCall,
+        external::{ExternalCall, ServerOutcome},
         outliers::Host,
         target::External,
     },
@@ -45,12 +45,14 @@ impl Dispatch<'_> {
         let call = ExternalCall { slot, upstream, method, context, location };
         while let Some(subchannel) = upstream.choose(&tried, |server| ejected.contains(&Host::Server(server))) {
             match call.send(&subchannel, among, self.take(search)?).await? {
-                Ok(answer) => {
+                ServerOutcome::Responded(answer) => {
                     let answer = answer.judged(self.slot, among, self.arrival.requester);
                     return Ok(Attempt::Response(answer.holding((subchannel, permit))));
                 }
                 // A request that was not sent has the token by now. The next try begins with the original.
-                Err(reason) => search.why = format!("{} did not take the call: {reason}", subchannel.server).into(),
+                ServerOutcome::NotTaken { reason } => {
+                    search.why = format!("{} did not take the call: {reason}", subchannel.server).into()
+                }
             }
             tried.push(subchannel.server);
         }

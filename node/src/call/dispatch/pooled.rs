@@ -33,42 +33,49 @@ impl<'a> Dispatch<'a> {
         search.wait = None;
         let QueueLimits { wait, most, most_bytes } = pool.limits;
         let (demand, calls) = pool.enter();
-        let metrics = &self.slot.facts().observer.metrics;
-        let hosts = || self.pooled(pool).map_or(0, |pooled| pooled.hosts.count());
-        let refuse = |exceeded| {
-            let exceeded = pool.queue.blame(self.claim(), exceeded);
-            metrics.over_budget.fetch_add(1, Ordering::Relaxed);
-            Status::from(CallError::PoolFull { module: self.slot.module().clone(), hosts: hosts(), exceeded })
-        };
         let until = Instant::now() + wait;
         // The call has had its turn once it has a seat, so its host must not make it wait for its client's share.
         let seated = Dispatch { arrival: Arrival { requester: Requester::default(), ..self.arrival }, ..*self };
         // Each call passes the queue, so it has room for those that will find a free seat.
         let running = (calls - 1).saturating_sub(pool.waiting());
-        let room = (most + hosts() * pool.concurrency).saturating_sub(running);
+        let room = (most + self.host_count(pool) * pool.concurrency).saturating_sub(running);
         loop {
-            let ticket = pool.queue.join(self.claim(), room).ok_or_else(|| refuse(BudgetLimit::Queue(most)))?;
+            let ticket =
+                pool.queue.join(self.claim(), room).ok_or_else(|| self.refuse(pool, BudgetLimit::Queue(most)))?;
             let outgoing = search.request.remember();
             let since = Instant::now();
             let (seat, share) = tokio::select! {
                 biased;
-                () = sleep_until(until) => return Err(refuse(BudgetLimit::Timeout(wait))),
+                () = sleep_until(until) => return Err(self.refuse(pool, BudgetLimit::Timeout(wait))),
                 () = self.leaves(pool) => return Ok(Attempt::NotRun(Retry::AtOnce)),
-                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), most_bytes) => seat.map_err(refuse)?,
+                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), most_bytes) => seat.map_err(|limit| self.refuse(pool, limit))?,
             };
-            metrics.queued(since);
+            self.slot.facts().observer.metrics.queued(since);
             let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
             search.why = "its host left while the request was sent".into();
             search.nodes.clear();
             if let Ok(answer) = seated.attempt_hosts(&seat.host, search).await?.into_answer() {
                 return Ok(Attempt::Response(
-                    answer.judged(self.slot, hosts(), self.arrival.requester).holding((seat, share, demand)),
+                    answer
+                        .judged(self.slot, self.host_count(pool), self.arrival.requester)
+                        .holding((seat, share, demand)),
                 ));
             }
             search.nodes.clear();
             drop(seat);
             sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Counts a call that the pool has no room for, and returns its error.
+    fn refuse(&self, pool: &Arc<Pool>, exceeded: BudgetLimit) -> Status {
+        let exceeded = pool.queue.blame(self.claim(), exceeded);
+        self.slot.facts().observer.metrics.over_budget.fetch_add(1, Ordering::Relaxed);
+        CallError::PoolFull { module: self.slot.module().clone(), hosts: self.host_count(pool), exceeded }.into()
+    }
+
+    fn host_count(&self, pool: &Arc<Pool>) -> usize {
+        self.pooled(pool).map_or(0, |pooled| pooled.hosts.count())
     }
 
     fn pooled(&self, pool: &Arc<Pool>) -> Option<Arc<PoolHosts>> {

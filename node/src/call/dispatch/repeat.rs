@@ -88,10 +88,13 @@ impl Dispatch<'_> {
     /// Waits for all of a unary answer from another node, up to the size that is worth remembering. An answer that breaks off
     /// later is lost like one that never came.
     async fn whole(&self, answer: Answer) -> Result<Answer, Status> {
-        let Some(from) = answer.from.as_ref().filter(|_| self.method.unary) else { return Ok(answer) };
+        if !self.method.unary {
+            return Ok(answer);
+        }
+        let Some(from) = &answer.from else { return Ok(answer) };
         match retry::arrived(answer.response).await {
             Ok(response) => Ok(Answer { response, ..answer }),
-            Err(error) => Err(from.broken(self.slot, error).into()),
+            Err(error) => Err(from.broken(self.slot, error.message().to_owned()).into()),
         }
     }
 }

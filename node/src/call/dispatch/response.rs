@@ -101,8 +101,11 @@ impl CallBody {
     fn end(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let stream = self.pass.as_ref().is_some_and(Pass::is_stream);
         let epoch = self.pass.as_ref().map(Pass::epoch).unwrap_or_default();
-        let cut = || CallError::Cut { module: self.slot.module().clone(), epoch };
-        let error = if stream { self.slot.shard().goes_on(epoch) } else { cut() };
+        let error = if stream {
+            self.slot.shard().goes_on(epoch)
+        } else {
+            CallError::Cut { module: self.slot.module().clone(), epoch }
+        };
         self.cut(error)
     }
 
@@ -143,7 +146,7 @@ impl CallBody {
             http_body::Body::poll_frame(Pin::new(body), cx)
         });
         let is_data = matches!(&frame, Ok(Poll::Ready(Some(Ok(frame)))) if frame.is_data());
-        if let Some(fault) = self.requests.as_deref().filter(|_| !is_data).and_then(RequestStream::fault) {
+        if !is_data && let Some(fault) = self.requests.as_deref().and_then(RequestStream::fault) {
             return self.cut(fault);
         }
         match frame {
@@ -176,8 +179,11 @@ impl CallBody {
                 if let Some(requests) = &self.requests {
                     requests.begin();
                 }
-                let passing = self.in_flight.as_ref().filter(|_| self.passes_through).and_then(InFlight::connection);
-                self.backlog = passing.map(|connection| connection.unread(STREAM_WINDOW as usize));
+                if self.passes_through
+                    && let Some(connection) = self.in_flight.as_ref().and_then(InFlight::connection)
+                {
+                    self.backlog = Some(connection.unread(STREAM_WINDOW as usize));
+                }
                 // A node's report on a call that the module made does not apply to this call: neither here nor in the
                 // headers.
                 if let (None, Some(trailers)) = (&self.from, frame.trailers_mut()) {

@@ -39,6 +39,10 @@ struct AnswerReader {
 }
 
 impl AnswerLimit {
+    fn exceeded(&self) -> CallError {
+        CallError::AnswerTooLarge { module: self.module.clone(), most: self.most }
+    }
+
     /// Returns an answer that has one plain message in each frame, and ends with an error at one that is too large.
     pub(super) fn apply(self, mut response: Response, is_unary: bool) -> Result<Response, CallError> {
         match code_in(response.headers()) {
@@ -103,11 +107,10 @@ impl AnswerReader {
 
     /// Takes the next message, if all of it was read.
     fn message(&mut self) -> Result<Option<Bytes>, CallError> {
-        let AnswerLimit { module, most } = &self.limit;
-        let too_large = || CallError::AnswerTooLarge { module: module.clone(), most: *most };
+        let most = self.limit.most;
         let Some(size) = framed_size(&self.read) else { return Ok(None) };
-        if size - PREFIX > *most {
-            return Err(too_large());
+        if size - PREFIX > most {
+            return Err(self.limit.exceeded());
         }
         if size > self.read.len() {
             return Ok(None);
@@ -121,8 +124,8 @@ impl AnswerReader {
             return Ok(Some(framed));
         }
         let encoding = self.encoding.ok_or_else(|| bad("it is compressed, and names no encoding"))?;
-        let plain = encoding.decompress(&framed[PREFIX..], *most).map_err(|error| match error {
-            CallError::TooLarge { .. } => too_large(),
+        let plain = encoding.decompress(&framed[PREFIX..], most).map_err(|error| match error {
+            CallError::TooLarge { .. } => self.limit.exceeded(),
             _ => bad("it can't be decompressed"),
         })?;
         let mut framed = BytesMut::with_capacity(PREFIX + plain.len());

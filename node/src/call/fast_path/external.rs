@@ -11,7 +11,7 @@ use super::NOT_SENT;
 use crate::{
     call::{
         attempt::{Answer, Attempt, Responder},
-        external::ExternalCall,
+        external::{ExternalCall, ServerOutcome},
         outliers::Host,
     },
     context::{
@@ -42,11 +42,13 @@ impl ExternalCall<'_> {
         };
         let among = upstream.count();
         let request = request.map(|_| Body::new(Full::new(message)));
-        let Ok(Answer { response, from, .. }) = self.send(&subchannel, among, request).await? else {
+        let ServerOutcome::Responded(Answer { response, from, .. }) = self.send(&subchannel, among, request).await?
+        else {
             return Ok(NOT_SENT);
         };
-        let broken = |error: Status| Responder::External(subchannel.server).broken(slot, error.message().to_owned());
-        let mut reply = Reply::try_read(response).await.map_err(broken)?;
+        let reply = Reply::try_read(response).await;
+        let mut reply =
+            reply.map_err(|error| Responder::External(subchannel.server).broken(slot, error.message().to_owned()))?;
         if message_of(&reply.body).is_none() || !reply.trailers.as_ref().is_some_and(frame::is_ok) {
             let answer = Answer { from, ..Answer::of(reply.into_response()) };
             return Ok(Attempt::Response(answer.judged(slot, among, requester)));

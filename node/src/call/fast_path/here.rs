@@ -53,7 +53,7 @@ impl LocalAttempt<'_> {
         // A large message takes long in any method.
         let is_small = self.message.len() <= Lane::Small.max_size();
         let is_watched = is_small && task.is_watched();
-        let quickness = is_watched.then(|| self.slot.service.quickness(self.admission.path)).flatten();
+        let quickness = if is_watched { self.slot.service.quickness(self.admission.path) } else { None };
         match quickness {
             Some(method) if method.is_quick() => task.step_aside().await,
             _ => task.leave().await,
@@ -96,7 +96,7 @@ impl LocalAttempt<'_> {
             }
         };
         let epoch = execution.pass.epoch();
-        slot.shard().release(epoch, &mut response, |message| Some(message));
+        slot.shard().prepare_response(epoch, &mut response, |message| Some(message));
         let (metadata, body, _) = response.into_parts();
         let mut fields = metadata.into_headers();
         fields.remove(header::CONTENT_LENGTH);

@@ -3,7 +3,7 @@
 //! Most requests have no body, and their module is here. Such a request does not take the form of a call: the router gets
 //! it as it is, and the client gets the router's response. It passes the same admission, and is counted in the same way.
 
-use std::{future::poll_fn, mem, pin::pin, sync::Arc};
+use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
 
 use arc_swap::Guard;
 use http::uri::PathAndQuery;
@@ -60,14 +60,19 @@ impl PageCall<'_> {
         self.in_flight.run();
         let ended = {
             let mut running = pin!(run(slot, path.path(), context, requester, recorder.location(), request));
-            let stops = || Err(CallError::NodeStops { module: slot.module().clone() }.into());
-            poll_fn(|cx| match running.as_mut().poll(cx) {
-                ended if ended.is_ready() => ended,
-                _ => self.in_flight.poll_cut(cx).map(|()| stops()),
+            poll_fn(|cx| {
+                let polled = running.as_mut().poll(cx);
+                if polled.is_pending() && self.in_flight.poll_cut(cx).is_ready() {
+                    return Poll::Ready(Err(CallError::NodeStops { module: slot.module().clone() }.into()));
+                }
+                polled
             })
             .await
         };
-        let Some((response, pass)) = ended.inspect_err(|status| recorder.close(status.code()))? else {
+        if let Err(status) = &ended {
+            recorder.close(status.code());
+        }
+        let Some((response, pass)) = ended? else {
             recorder.withdraw(Code::Unavailable);
             return Ok(None);
         };

@@ -178,7 +178,7 @@ fn encode(id: u64, shard: &Shard, pass: &Pass, answer: Result<Response<Bytes>, S
     let owner = Some(MuxOwner { epoch: pass.epoch().0, fence: shard.fence().0 });
     match answer {
         Ok(mut response) => {
-            shard.release(pass.epoch(), &mut response, |message| Some(message));
+            shard.prepare_response(pass.epoch(), &mut response, |message| Some(message));
             let headers = frame::fields(response.metadata().as_ref());
             let body = response.into_inner();
             (Code::Ok, MuxAnswer { id, headers, body, trailers: Some(Trailers::Ok(true)), owner, http_status: 0 })

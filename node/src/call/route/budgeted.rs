@@ -68,14 +68,17 @@ impl HandleCall<'_> {
             let guard = QueueGuard(self);
             let admitted = self.slot.admit(local, &call, &mut request).await;
             mem::forget(guard);
-            admitted.map_err(|status| {
-                if location.is_here() {
+            match admitted {
+                Ok(execution) => Ok(execution),
+                Err(status) if location.is_here() => {
                     self.failed(status.code());
-                    return status;
+                    Err(status)
                 }
-                self.outcome(status.code());
-                self.route.refused(self.path, status)
-            })
+                Err(status) => {
+                    self.outcome(status.code());
+                    Err(self.route.refused(self.path, status))
+                }
+            }
         })
     }
 
@@ -90,8 +93,11 @@ impl HandleCall<'_> {
             let ended = deadline::within(self.deadline, pin!(execution.run(work))).await;
             mem::forget(guard);
             let answer = ended.map_err(Status::from).and_then(|answer| answer.map_err(as_from_wire));
-            let mut response = answer.inspect_err(|status| self.failed(status.code()))?;
-            self.slot.shard().release(execution.pass.epoch(), &mut response, |_| None);
+            if let Err(status) = &answer {
+                self.failed(status.code());
+            }
+            let mut response = answer?;
+            self.slot.shard().prepare_response(execution.pass.epoch(), &mut response, |_| None);
             self.outcome(Code::Ok);
             Ok(response)
         })

@@ -114,7 +114,7 @@ impl<T> Future for DirectCall<'_, T> {
         }
         match &mut polled {
             Poll::Ready(Ok(response)) => {
-                this.call.slot.shard().release(this.gate.epoch(), response, |_| None);
+                this.call.slot.shard().prepare_response(this.gate.epoch(), response, |_| None);
                 polled
             }
             Poll::Ready(Err(_)) => polled.map_err(|status| {

@@ -71,7 +71,10 @@ impl Route {
             }
             self.enter(slot, path, Some(&mut *metadata).filter(|metadata| !metadata.is_empty()))
         });
-        let mut call = begun.inspect_err(|status| observation.outcome(status.code()))?;
+        if let Err(status) = &begun {
+            observation.outcome(status.code());
+        }
+        let mut call = begun?;
         call.observation = Some(observation);
         let extensions = if is_direct(&call) { call.serve_directly(metadata)? } else { Extensions::default() };
         Ok((call, extensions))
@@ -90,7 +93,10 @@ impl HandleCall<'_> {
             metadata.as_mut(),
             Extensions::default(),
         );
-        served.inspect_err(|status| self.failed(status.code()))
+        if let Err(status) = &served {
+            self.failed(status.code());
+        }
+        served
     }
 
     /// Notes the code that the call has if it ends now.

@@ -96,7 +96,8 @@ impl Transport {
                 let reply = Reply::read(response).await;
                 let is_ok =
                     reply.status == StatusCode::OK && reply.trailers.as_ref().and_then(code_in) == Some(Code::Ok);
-                let Some(message) = message_of(&reply.body).filter(|_| is_ok) else {
+                let message = if is_ok { message_of(&reply.body) } else { None };
+                let Some(message) = message else {
                     // tonic knows what each other answer means.
                     let answered = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
                     let mut client = Grpc::new(answered).max_decoding_message_size(usize::MAX);

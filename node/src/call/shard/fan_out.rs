@@ -72,19 +72,31 @@ pub(crate) fn each<'a>(
 
 /// Returns the messages of a response, each with its prefix, and then its status unless that is OK.
 fn messages(response: Response) -> stream::BoxStream<'static, Result<Bytes, Status>> {
-    let next = |(mut response, mut read): (Response, BytesMut)| async move {
+    let reader = MessageReader { response, read: BytesMut::new() };
+    stream::try_unfold(reader, async |mut reader| Ok(reader.next().await?.map(|message| (message, reader)))).boxed()
+}
+
+/// Splits the body of one shard's response into whole messages.
+struct MessageReader {
+    response: Response,
+    /// The bytes that are not a whole message yet.
+    read: BytesMut,
+}
+
+impl MessageReader {
+    /// Returns the next message, or `None` if the response has ended with OK.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let end = loop {
-            if let Some(size) = framed_size(&read).filter(|size| *size <= read.len()) {
-                return Ok(Some((read.split_to(size).freeze(), (response, read))));
+            if let Some(size) = framed_size(&self.read).filter(|size| *size <= self.read.len()) {
+                return Ok(Some(self.read.split_to(size).freeze()));
             }
-            match response.body_mut().frame().await.transpose()?.map(Frame::into_data) {
-                Some(Ok(data)) => read.extend_from_slice(&data),
+            match self.response.body_mut().frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) => self.read.extend_from_slice(&data),
                 Some(Err(frame)) => break frame.trailers_ref().and_then(Status::from_header_map),
-                None => break Status::from_header_map(response.headers()),
+                None => break Status::from_header_map(self.response.headers()),
             }
         };
         let status = end.unwrap_or_else(|| Status::unknown("the answer of a shard has no status"));
         if status.code() == Code::Ok { Ok(None) } else { Err(status) }
-    };
-    stream::try_unfold((response, BytesMut::new()), next).boxed()
+    }
 }

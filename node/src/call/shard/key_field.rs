@@ -102,7 +102,6 @@ impl KeyReader {
             WireType::SixtyFourBit => u64::from_le_bytes(input.split_off(..8)?.try_into().ok()?),
             _ => decode_varint(input).ok()?,
         };
-        let zigzag = |bits: u64| (bits >> 1) as i64 ^ -((bits & 1) as i64);
         Some(match self.kind {
             Kind::Bool => Key::new(&(bits != 0)),
             Kind::Int32 | Kind::Sfixed32 => Key::new(&(bits as i32)),
@@ -113,6 +112,11 @@ impl KeyReader {
             _ => Key::new(&bits),
         })
     }
+}
+
+/// Decodes the ZigZag encoding of `sint32` and `sint64`.
+fn zigzag(bits: u64) -> i64 {
+    (bits >> 1) as i64 ^ -((bits & 1) as i64)
 }
 
 fn delimited<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {

@@ -32,17 +32,23 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
-use openraft::{ChangeMembers, Instant as _};
-use outpost_placement::{Assignment, Hosting};
-use outpost_proto::id::{Incarnation, NodeId, RaftId};
-use tokio::time::{Instant, sleep, timeout};
+use openraft::{
+    ChangeMembers, Instant as _,
+    errors::{ClientWriteError, Fatal, RaftError},
+};
+use outpost_placement::{Assignment, Hosting, State};
+use outpost_proto::id::{BadNodeId, Incarnation, NodeId, RaftId};
+use tokio::time::{Instant, error::Elapsed, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{shared::SharedState, types::Peer};
+use super::{
+    shared::SharedState,
+    types::{Peer, Types},
+};
 use crate::membership::Lifecycle;
 
 /// The most entries that a learner may lack when it begins to vote.
@@ -67,10 +73,31 @@ struct VoterFacts {
 }
 
 impl VoterFacts {
+    /// Returns the facts about a node. An unknown node is neither alive nor persistent.
+    fn node(&self, raft_id: &RaftId) -> &NodeFacts {
+        static UNKNOWN: LazyLock<NodeFacts> = LazyLock::new(NodeFacts::default);
+        self.nodes.get(raft_id).unwrap_or(&UNKNOWN)
+    }
+
+    /// Returns the name of a node, or `?` if the node is unknown.
+    fn name(&self, raft_id: &RaftId) -> &str {
+        self.nodes.get(raft_id).map_or("?", |node| node.name.as_str())
+    }
+
+    /// Returns whether the condition holds for a majority of `voters`.
+    fn is_majority(&self, voters: &BTreeSet<RaftId>, condition: impl Fn(&NodeFacts) -> bool) -> bool {
+        voters.iter().filter(|raft_id| condition(self.node(raft_id))).count() > voters.len() / 2
+    }
+
+    /// Returns the number of `voters` in the zone of a node, if it has a zone.
+    fn voters_in_zone_of(&self, raft_id: &RaftId, voters: &BTreeSet<RaftId>) -> Option<usize> {
+        let zone = self.node(raft_id).zone.as_ref()?;
+        Some(voters.iter().filter(|voter| self.node(voter).zone.as_ref() == Some(zone)).count())
+    }
+
     /// Lets all nodes that end go now, if the other voters are no majority. Moves can outlast those nodes' time to stop.
     fn hurry(&mut self) {
-        let stays = |raft_id: &&RaftId| self.nodes.get(raft_id).is_some_and(|facet| facet.alive && !facet.ends);
-        if self.configs.iter().any(|voters| voters.iter().filter(stays).count() <= voters.len() / 2) {
+        if self.configs.iter().any(|voters| !self.is_majority(voters, |node| node.alive && !node.ends)) {
             for facet in self.nodes.values_mut() {
                 facet.going |= facet.ends && facet.alive;
             }
@@ -109,6 +136,16 @@ struct NodeFacts {
     told: bool,
 }
 
+impl NodeFacts {
+    fn is_healthy(&self) -> bool {
+        self.alive && !self.retired
+    }
+
+    fn is_caught_up(&self) -> bool {
+        self.alive && self.close
+    }
+}
+
 /// The next step of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
@@ -138,74 +175,103 @@ pub(crate) fn odd(count: usize) -> usize {
     if count == 0 || count % 2 == 1 { count } else { count - 1 }
 }
 
+/// The present voters, while no change is in progress.
+struct Voters<'a> {
+    facts: &'a VoterFacts,
+    current: &'a BTreeSet<RaftId>,
+}
+
+impl Voters<'_> {
+    /// Returns whether a node's log can be relied on. A log in memory is good enough for as long as there is only one.
+    fn lasts(&self, node: &NodeFacts) -> bool {
+        let few = self.current.len() == 1 && self.facts.nodes.values().filter(|other| other.spare).count() < 3;
+        (node.persistent || few) && !node.dead && !node.retired
+    }
+
+    /// Returns whether a voter takes part in decisions, and is not about to go.
+    fn is_active(&self, node: &NodeFacts) -> bool {
+        self.lasts(node) && node.alive && !node.going
+    }
+
+    fn can_lead(&self, node: &NodeFacts) -> bool {
+        self.is_active(node) && node.close
+    }
+
+    /// Returns the voters that the rules want, regardless of the spread over zones.
+    fn wanted(&self) -> BTreeSet<RaftId> {
+        let Self { facts, current } = *self;
+        // The other voters decide while some are away. A voter that is behind counts, since it catches up, and a new leader
+        // does not know yet who is behind.
+        let enough = facts.is_majority(current, |node| self.is_active(node));
+        let mut keep = Vec::new();
+        // Drained voters keep their vote if nobody can take their place. Voters that may never be back come last.
+        let mut drained = Vec::new();
+        let mut poor = Vec::new();
+        for raft_id in current {
+            let node = facts.node(raft_id);
+            if self.lasts(node) && (!node.going || (node.ends && enough)) {
+                keep.push(*raft_id);
+            } else if !node.going {
+                poor.push(*raft_id);
+            } else if enough && self.lasts(node) {
+                drained.push(*raft_id);
+            }
+        }
+        keep.sort_by_key(|raft_id| {
+            let node = facts.node(raft_id);
+            (*raft_id != facts.me, !node.alive, !node.close, *raft_id)
+        });
+        // A vote whose log is gone never comes back, so its successor has no time to prove itself.
+        let is_pressing = !enough || current.iter().any(|raft_id| facts.node(raft_id).retired);
+        let spares = spares(facts, current, &keep, is_pressing);
+
+        let lasting = keep.iter().map(|raft_id| facts.node(raft_id)).filter(|node| node.alive && node.persistent);
+        let eligible = spares.len() + lasting.count();
+        let goal = match facts.set as usize {
+            0 => current.len().max(usual_voters(eligible).min(facts.max as usize)),
+            set => set,
+        };
+        // First come the voters that should stay, with the leader in front; then nodes that could join them; then voters that
+        // should be replaced.
+        let mut wanted = [keep, spares, drained, poor].concat();
+        let first: BTreeSet<RaftId> = wanted.iter().copied().take(odd(goal.min(wanted.len()))).collect();
+        if first != *current {
+            // If there is a change at all, spares also take the places of voters that are away and may be back.
+            wanted.sort_by_key(|raft_id| !facts.node(raft_id).alive);
+        }
+        if wanted.len() < current.len().min(goal) {
+            // Some voters are about to end, and have no successor.
+            wanted.retain(|raft_id| facts.node(raft_id).is_caught_up());
+        }
+        wanted.truncate(odd(goal.min(wanted.len())));
+        wanted.into_iter().collect()
+    }
+}
+
 /// Returns the next step towards the voters that the rules want; `None` if these vote already.
 fn next(facts: &VoterFacts) -> Option<Step> {
-    let none = NodeFacts::default();
-    let facet = |raft_id: &RaftId| facts.nodes.get(raft_id).unwrap_or(&none);
     let current = match facts.configs.as_slice() {
         [current] => current,
         [.., new] => return Some(Step::Finish(new.clone())),
         [] => return None,
     };
-
-    // First come the voters that should stay, with the leader in front; then nodes that could join them; then voters that
-    // should be replaced. A log in memory is good enough for as long as there is only one.
-    let few = current.len() == 1 && facts.nodes.values().filter(|facet| facet.spare).count() < 3;
-    let lasts = |facet: &NodeFacts| (facet.persistent || few) && !facet.dead && !facet.retired;
-    let votes = |raft_id: &&RaftId| {
-        let facet = facet(raft_id);
-        lasts(facet) && facet.alive && !facet.going
-    };
-    // The other voters decide while some are away. A voter that is behind counts, since it catches up, and a new leader
-    // does not know yet who is behind.
-    let enough = current.iter().filter(votes).count() > current.len() / 2;
-    let there = |raft_id: &&RaftId| votes(raft_id) && facet(raft_id).close;
-    let stays = |raft_id: &RaftId| {
-        let facet = facet(raft_id);
-        lasts(facet) && (!facet.going || (facet.ends && enough))
-    };
-    let mut keep: Vec<RaftId> = current.iter().copied().filter(stays).collect();
-    keep.sort_by_key(|raft_id| (*raft_id != facts.me, !facet(raft_id).alive, !facet(raft_id).close, *raft_id));
-    // A vote whose log is gone never comes back, so its successor has no time to prove itself.
-    let is_pressing = !enough || current.iter().any(|raft_id| facet(raft_id).retired);
-    let spares = spares(facts, current, &keep, is_pressing);
-    // Drained voters keep their vote if nobody can take their place. Voters that may never be back come last.
-    let drained = current.iter().copied().filter(|id| enough && !stays(id) && facet(id).going && lasts(facet(id)));
-    let poor = current.iter().copied().filter(|raft_id| !stays(raft_id) && !facet(raft_id).going);
-
-    let lasting = |raft_id: &&RaftId| facet(raft_id).alive && facet(raft_id).persistent;
-    let eligible = spares.len() + keep.iter().filter(lasting).count();
-    let goal = match facts.set as usize {
-        0 => current.len().max(usual_voters(eligible).min(facts.max as usize)),
-        set => set,
-    };
-    let mut wanted: Vec<RaftId> = keep.into_iter().chain(spares).chain(drained).chain(poor).collect();
-    let first: BTreeSet<RaftId> = wanted.iter().copied().take(odd(goal.min(wanted.len()))).collect();
-    if first != *current {
-        // If there is a change at all, spares also take the places of voters that are away and may be back.
-        wanted.sort_by_key(|raft_id| !facet(raft_id).alive);
-    }
-    if wanted.len() < current.len().min(goal) {
-        // Some voters are about to end, and have no successor.
-        wanted.retain(|raft_id| facet(raft_id).alive && facet(raft_id).close);
-    }
-    wanted.truncate(odd(goal.min(wanted.len())));
-    let mut wanted: BTreeSet<RaftId> = wanted.into_iter().collect();
-    if facet(&facts.me).going && wanted.contains(&facts.me) {
+    let voters = Voters { facts, current };
+    let mut wanted = voters.wanted();
+    if facts.node(&facts.me).going && wanted.contains(&facts.me) {
         // The leader keeps its vote, and its end should cost no election.
-        let heir = current.iter().find(|raft_id| **raft_id != facts.me && there(raft_id));
+        let heir = current.iter().find(|raft_id| **raft_id != facts.me && voters.can_lead(facts.node(raft_id)));
         if let Some(heir) = heir {
             return Some(Step::HandOver(*heir));
         }
     }
-    if wanted == *current && current.iter().all(|raft_id| there(&raft_id)) {
+    if wanted == *current && current.iter().all(|raft_id| voters.can_lead(facts.node(raft_id))) {
         wanted = spread(facts, current);
     }
     if wanted.is_empty() || wanted == *current {
         let unneeded = facts.learners.iter().find(|raft_id| {
-            let facet = facet(raft_id);
+            let node = facts.node(raft_id);
             // A learner that is alive should hear first that it does not vote any more.
-            !current.contains(raft_id) && (facet.told || facet.retired || !facet.alive)
+            !current.contains(raft_id) && (node.told || node.retired || !node.alive)
         });
         return unneeded.copied().map(Step::Drop);
     }
@@ -214,18 +280,17 @@ fn next(facts: &VoterFacts) -> Option<Step> {
     if let Some(unknown) = joining.iter().find(|raft_id| !facts.learners.contains(raft_id)) {
         return Some(Step::Learn(*unknown));
     }
-    if let Some(behind) = joining.iter().find(|raft_id| !facet(raft_id).close) {
-        return Some(Step::Wait(format!("{} learns the log before it votes", facet(behind).name)));
+    if let Some(behind) = joining.iter().find(|raft_id| !facts.node(raft_id).close) {
+        return Some(Step::Wait(format!("{} learns the log before it votes", facts.node(behind).name)));
     }
-    let healthy = |set: &BTreeSet<RaftId>| set.iter().filter(|id| facet(id).alive && !facet(id).retired).count();
-    if healthy(current) <= current.len() / 2 || healthy(&wanted) <= wanted.len() / 2 {
+    if !facts.is_majority(current, NodeFacts::is_healthy) || !facts.is_majority(&wanted, NodeFacts::is_healthy) {
         return Some(Step::Wait("too few voters are healthy for a change".to_owned()));
     }
-    if wanted.len() < current.len() && !wanted.iter().all(|raft_id| facet(raft_id).alive && facet(raft_id).close) {
+    if wanted.len() < current.len() && !wanted.iter().all(|raft_id| facts.node(raft_id).is_caught_up()) {
         return Some(Step::Wait("fewer voters are wanted, but not all that would remain know everything".to_owned()));
     }
     if !wanted.contains(&facts.me) && current.len() > 1 {
-        let heir = wanted.intersection(current).find(|raft_id| facet(raft_id).alive && facet(raft_id).close);
+        let heir = wanted.intersection(current).find(|raft_id| facts.node(raft_id).is_caught_up());
         return Some(match heir {
             Some(heir) => Step::HandOver(*heir),
             None => Step::Wait("the leader is to go, and no other voter can lead".to_owned()),
@@ -248,14 +313,13 @@ fn spares(facts: &VoterFacts, current: &BTreeSet<RaftId>, keep: &[RaftId], is_pr
 
 /// Returns the voters, with a spare in place of one if the spare's zone has at least two voters less.
 fn spread(facts: &VoterFacts, current: &BTreeSet<RaftId>) -> BTreeSet<RaftId> {
-    let zone = |raft_id: &RaftId| facts.nodes.get(raft_id).and_then(|facet| facet.zone.as_deref());
-    let voters_in = |of: &str| current.iter().filter(|raft_id| zone(raft_id) == Some(of)).count();
     let spares = facts.nodes.iter().filter(|(id, facet)| facet.spare && !current.contains(id));
-    let spare = spares.filter_map(|(raft_id, _)| Some((voters_in(zone(raft_id)?), *raft_id))).min();
+    let spare = spares.filter_map(|(raft_id, _)| Some((facts.voters_in_zone_of(raft_id, current)?, *raft_id))).min();
     let others = current.iter().filter(|raft_id| **raft_id != facts.me);
-    let crowded = others.filter_map(|raft_id| Some((voters_in(zone(raft_id)?), *raft_id))).max();
+    let crowded = others.filter_map(|raft_id| Some((facts.voters_in_zone_of(raft_id, current)?, *raft_id))).max();
     let mut voters = current.clone();
-    if let (Some((few, spare)), Some((many, crowded))) = (spare, crowded)
+    if let Some((few, spare)) = spare
+        && let Some((many, crowded)) = crowded
         && many >= few + 2
     {
         voters.remove(&crowded);
@@ -279,6 +343,12 @@ fn held(since: &mut BTreeMap<RaftId, Instant>, raft_id: RaftId, holds: bool, now
         return None;
     }
     Some(now.saturating_duration_since(*since.entry(raft_id).or_insert(now)))
+}
+
+/// Returns the exclusive modules on a node. A module that is on its way from the node is still there.
+fn exclusive_assignments<'a>(state: &'a State, node: &NodeId) -> Vec<&'a Assignment> {
+    let exclusive = state.assignments.values().filter(|it| matches!(it.hosting, Hosting::Exclusive { .. }));
+    exclusive.filter(|assignment| assignment.hosts().contains(&node)).collect()
 }
 
 fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts {
@@ -311,16 +381,9 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
         // The node's modules go first: while nobody leads, their callers would wait.
         let goes = matches!(lifecycle, Lifecycle::Draining | Lifecycle::Leaving) && alive;
         let going = held(&mut since.going, raft_id, goes, now);
-        let owned = || {
-            // A module that is on its way from the node is still there.
-            let owned = |assignment: &&Assignment| {
-                matches!(assignment.hosting, Hosting::Exclusive { .. })
-                    && node.as_ref().is_some_and(|node| assignment.hosts().contains(&node))
-            };
-            state.assignments.values().filter(owned)
-        };
-        let hosts = owned().next().is_some();
-        let moves = owned().any(|assignment| assignment.movement().is_some());
+        let owned = node.as_ref().map(|node| exclusive_assignments(&state, node)).unwrap_or_default();
+        let hosts = !owned.is_empty();
+        let moves = owned.iter().any(|assignment| assignment.movement().is_some());
         let fit = persistent && !retired && member.as_ref().is_some_and(|member| member.cluster == cluster);
         let renews = node.as_ref().zip(record).is_some_and(|(node, record)| {
             let incarnation = Incarnation { node: node.clone(), generation: record.generation };
@@ -387,7 +450,7 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
                     // The new voters are known here a moment later.
                     Ok(()) => shared.timing.heartbeat / 2,
                     Err(error) => {
-                        warn!(?step, error, "could not change who votes");
+                        warn!(?step, error = error.to_string(), "could not change who votes");
                         later
                     }
                 },
@@ -406,35 +469,51 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
     }
 }
 
-async fn perform(shared: &SharedState, facts: &VoterFacts, step: &Step) -> Result<(), String> {
-    let name = |raft_id: &RaftId| facts.nodes.get(raft_id).map_or("?", |facet| facet.name.as_str());
-    let names = |set: &BTreeSet<RaftId>| set.iter().map(name).collect::<Vec<_>>().join(", ");
+/// The reasons why a step fails.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error("no majority has confirmed it in time")]
+    Timeout(#[from] Elapsed),
+    #[error("no election has begun")]
+    NoElection,
+    #[error(transparent)]
+    Name(#[from] BadNodeId),
+    #[error(transparent)]
+    Write(Box<RaftError<Types, ClientWriteError<Types>>>),
+    #[error(transparent)]
+    Stopped(Box<Fatal<Types>>),
+}
+
+impl From<RaftError<Types, ClientWriteError<Types>>> for StepError {
+    fn from(error: RaftError<Types, ClientWriteError<Types>>) -> Self {
+        Self::Write(Box::new(error))
+    }
+}
+
+async fn perform(shared: &SharedState, facts: &VoterFacts, step: &Step) -> Result<(), StepError> {
     let limit = shared.timing.propose * 3;
-    let too_long = |_| "no majority has confirmed it in time".to_owned();
     match step {
         Step::Finish(voters) | Step::Vote(voters) => {
-            info!(voters = names(voters), "changing who votes");
-            shared.autopilot.send_replace(format!("the voters become {}", names(voters)));
+            let names = voters.iter().map(|raft_id| facts.name(raft_id)).collect::<Vec<_>>().join(", ");
+            info!(voters = names, "changing who votes");
+            shared.autopilot.send_replace(format!("the voters become {names}"));
             // Former voters stay learners until they have heard of the change. But Raft lets a learner go on leading.
             let keep_as_learners = voters.contains(&facts.me);
-            let changed = timeout(limit, shared.raft.change_membership(voters.clone(), keep_as_learners)).await;
-            changed.map_err(too_long)?.map_err(|error| error.to_string())?;
+            timeout(limit, shared.raft.change_membership(voters.clone(), keep_as_learners)).await??;
         }
         Step::Learn(raft_id) => {
-            info!(peer_node_id = name(raft_id), "adding a node to the placement log, as a future voter");
-            let node = NodeId::parse(name(raft_id)).map_err(|error| error.to_string())?;
-            let added = timeout(limit, shared.raft.add_learner(*raft_id, Peer::new(&node), false)).await;
-            added.map_err(too_long)?.map_err(|error| error.to_string())?;
+            info!(peer_node_id = facts.name(raft_id), "adding a node to the placement log, as a future voter");
+            let node = NodeId::parse(facts.name(raft_id))?;
+            timeout(limit, shared.raft.add_learner(*raft_id, Peer::new(&node), false)).await??;
         }
         Step::Drop(raft_id) => {
-            info!(peer_node_id = name(raft_id), "removing a member that does not vote from the placement log");
+            info!(peer_node_id = facts.name(raft_id), "removing a member that does not vote from the placement log");
             let remove = ChangeMembers::RemoveNodes(BTreeSet::from([*raft_id]));
-            let removed = timeout(limit, shared.raft.change_membership(remove, true)).await;
-            removed.map_err(too_long)?.map_err(|error| error.to_string())?;
+            timeout(limit, shared.raft.change_membership(remove, true)).await??;
         }
         Step::HandOver(heir) => {
-            info!(target_node_id = name(heir), "handing over the lead");
-            shared.autopilot.send_replace(format!("{} is to lead", name(heir)));
+            info!(target_node_id = facts.name(heir), "handing over the lead");
+            shared.autopilot.send_replace(format!("{} is to lead", facts.name(heir)));
             hand_over(shared, *heir).await?;
         }
         Step::Wait(_) => {}
@@ -443,12 +522,12 @@ async fn perform(shared: &SharedState, facts: &VoterFacts, step: &Step) -> Resul
 }
 
 /// Transfers the lead, and waits until the term has ended.
-async fn hand_over(shared: &SharedState, heir: RaftId) -> Result<(), String> {
+async fn hand_over(shared: &SharedState, heir: RaftId) -> Result<(), StepError> {
     let term = shared.metrics().current_term;
-    shared.raft.trigger().transfer_leader(heir).await.map_err(|error| error.to_string())?;
+    shared.raft.trigger().transfer_leader(heir).await.map_err(|error| StepError::Stopped(Box::new(error)))?;
     let wait = shared.raft.wait(Some(shared.timing.election_max * 3));
     let ended = wait.metrics(|metrics| metrics.current_term > term, "the next term").await;
-    ended.map(drop).map_err(|_| "no election has begun".to_owned())
+    ended.map(drop).map_err(|_| StepError::NoElection)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join_all};
+use openraft::errors::{Fatal, InitializeError, RaftError};
 use outpost_proto::{
     cluster::v1::{ElectRequest, HelloRequest, HelloResponse, Voter},
     id::{NodeId, RaftId},
@@ -33,14 +34,54 @@ use super::{
     peers::answer_within,
     shared::SharedState,
     store::{Promise, StoreError},
-    types::Peer,
+    types::{Peer, Types},
 };
-use crate::membership::{Member, Members};
+use crate::membership::Member;
 
 /// The most seeds that a node asks at once, unless it is an initial voter.
 const SEEDS: usize = 8;
 /// The most members of one cluster that such a node asks at once.
 const MEMBERS: usize = 2;
+
+/// The reasons why a node has no cluster yet.
+#[derive(Debug, thiserror::Error)]
+enum BootstrapError {
+    #[error("the nodes that this one was told of belong to different clusters: {}", .0.join(", "))]
+    SeveralClusters(Vec<String>),
+    #[error(
+        "waiting for a cluster to join: {asked} nodes have answered, none has one; this node is not one of \
+         cluster.initial_voters, and so does not begin one"
+    )]
+    NotAnInitialVoter { asked: usize },
+    #[error("node `{node}` was told to begin with {theirs}; the lists have to be the same")]
+    OtherInitialVoters { node: NodeId, theirs: String },
+    #[error("two nodes are called `{0}`")]
+    DuplicateName(NodeId),
+    #[error("waiting for the other nodes that the cluster begins with: {}", .0.join(", "))]
+    MissingVoters(Vec<String>),
+    #[error("all nodes that the cluster begins with are here; waiting for `{0}` to begin")]
+    NotFirst(NodeId),
+    #[error(
+        "this node has given its word for other members than those that are here; delete its data directory to take that \
+         back"
+    )]
+    OtherPromise,
+    #[error("node `{node}`: {}", .status.message())]
+    Unreachable { node: NodeId, status: Status },
+    #[error("node `{node}` does not agree: {reason}")]
+    Refused { node: NodeId, reason: String },
+    #[error(
+        "this node's data directory belongs to cluster {bound}, but node `{node}` to {cluster}; delete the directory so \
+         that it joins as a new node"
+    )]
+    OtherCluster { bound: String, node: String, cluster: String },
+    #[error("can't begin a cluster: {0}")]
+    Initialize(Box<RaftError<Types, InitializeError<Types>>>),
+    #[error(transparent)]
+    Stopped(Box<Fatal<Types>>),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
 
 /// Returns the digest that identifies a set of members.
 pub(crate) fn digest(voters: &BTreeMap<NodeId, RaftId>) -> String {
@@ -89,7 +130,8 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
     let mut last = String::new();
     // Nodes that start together find each other within moments.
     let mut pause = shared.timing.ask / 50;
-    while let Err(waits) = attempt(&shared).await {
+    while let Err(error) = attempt(&shared).await {
+        let waits = error.to_string();
         if last != waits || told.elapsed() >= shared.timing.ask * 10 {
             info!(status = waits, "no cluster yet");
             told = Instant::now();
@@ -102,8 +144,8 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
 }
 
 /// Makes one attempt. The error says what this node still waits for.
-async fn attempt(shared: &SharedState) -> Result<(), String> {
-    let begun = shared.raft.is_initialized().await.map_err(|error| error.to_string())?;
+async fn attempt(shared: &SharedState) -> Result<(), BootstrapError> {
+    let begun = shared.raft.is_initialized().await.map_err(|error| BootstrapError::Stopped(Box::new(error)))?;
     if begun {
         shared.search.send_replace("waiting for a leader".to_owned());
         return Ok(());
@@ -124,21 +166,14 @@ async fn attempt(shared: &SharedState) -> Result<(), String> {
         Some((cluster, node)) if clusters.len() == 1 => return join(shared, cluster, node).await,
         Some(_) => {
             let found: Vec<String> = clusters.iter().map(|(cluster, node)| format!("{cluster} ({node})")).collect();
-            return Err(format!(
-                "the nodes that this one was told of belong to different clusters: {}",
-                found.join(", ")
-            ));
+            return Err(BootstrapError::SeveralClusters(found));
         }
         None => {}
     }
 
     let voters = &shared.initial_voters;
     if !voters.contains(me) {
-        let asked = answers.len();
-        return Err(format!(
-            "waiting for a cluster to join: {asked} nodes have answered, none has one; this node is not one of \
-             cluster.initial_voters, and so does not begin one"
-        ));
+        return Err(BootstrapError::NotAnInitialVoter { asked: answers.len() });
     }
     let mut found: BTreeMap<NodeId, RaftId> = BTreeMap::from([(me.clone(), shared.me())]);
     let mut addresses = BTreeMap::new();
@@ -151,20 +186,20 @@ async fn attempt(shared: &SharedState) -> Result<(), String> {
         if !voters.iter().map(NodeId::as_str).eq(theirs.iter().copied()) {
             let theirs: Vec<&str> = theirs.into_iter().collect();
             let theirs = if theirs.is_empty() { "nobody".to_owned() } else { theirs.join(", ") };
-            return Err(format!("node `{node}` was told to begin with {theirs}; the lists have to be the same"));
+            return Err(BootstrapError::OtherInitialVoters { node, theirs });
         }
         if found.insert(node.clone(), hello.raft_id).is_some_and(|known| known != hello.raft_id) {
-            return Err(format!("two nodes are called `{node}`"));
+            return Err(BootstrapError::DuplicateName(node));
         }
         addresses.insert(node, *address);
     }
-    let missing: Vec<&str> = voters.iter().filter(|node| !found.contains_key(node)).map(NodeId::as_str).collect();
+    let missing: Vec<_> = voters.iter().filter(|node| !found.contains_key(node)).map(NodeId::to_string).collect();
     if !missing.is_empty() {
-        return Err(format!("waiting for the other nodes that the cluster begins with: {}", missing.join(", ")));
+        return Err(BootstrapError::MissingVoters(missing));
     }
     match voters.first() {
         Some(first) if first == me => begin(shared, found, &addresses).await,
-        Some(first) => Err(format!("all nodes that the cluster begins with are here; waiting for `{first}` to begin")),
+        Some(first) => Err(BootstrapError::NotFirst(first.clone())),
         None => Ok(()),
     }
 }
@@ -174,17 +209,15 @@ async fn begin(
     shared: &SharedState,
     voters: BTreeMap<NodeId, RaftId>,
     addresses: &BTreeMap<NodeId, SocketAddr>,
-) -> Result<(), String> {
+) -> Result<(), BootstrapError> {
     let set = digest(&voters);
-    let given = shared.store.elected().await.map_err(|error| error.to_string())?;
+    let given = shared.store.elected().await?;
     // A promise that was given names the cluster, so a crash in between changes nothing.
     let cluster = given.map_or_else(|| format!("{:032x}", rand::random::<u128>()), |word| word.cluster);
     let word = Promise { set, cluster: cluster.clone() };
-    let holds = shared.elect(word.clone()).await.map_err(|error| error.to_string())?;
+    let holds = shared.elect(word.clone()).await?;
     if holds != word {
-        return Err("this node has given its word for other members than those that are here; delete its data \
-                    directory to take that back"
-            .to_owned());
+        return Err(BootstrapError::OtherPromise);
     }
     let request = ElectRequest {
         cluster_name: shared.cluster_name.clone(),
@@ -194,32 +227,34 @@ async fn begin(
     for (node, address) in addresses {
         let mut client = shared.peers.placement(*address, Some(node));
         let answer = answer_within(shared.timing.election_max, client.elect(request.clone())).await;
-        let answer = answer.map_err(|status| format!("node `{node}`: {}", status.message()))?;
+        let answer = answer.map_err(|status| BootstrapError::Unreachable { node: node.clone(), status })?;
         if !answer.agreed {
-            return Err(format!("node `{node}` does not agree: {}", answer.reason));
+            return Err(BootstrapError::Refused { node: node.clone(), reason: answer.reason });
         }
     }
     let members: BTreeMap<RaftId, Peer> = voters.iter().map(|(node, id)| (*id, Peer::new(node))).collect();
     // Raft dials the addresses that gossip knows. Without them, the first election would be in vain.
-    let are_known = |known: &Arc<Members>| addresses.keys().all(|node| known.contains_key(node));
-    let _ = timeout(shared.timing.election_min, shared.peers.watch().wait_for(are_known).map(drop)).await;
-    shared.raft.initialize(members).await.map_err(|error| format!("can't begin a cluster: {error}"))?;
+    let mut gossip = shared.peers.watch();
+    let all_known = gossip.wait_for(|known| addresses.keys().all(|node| known.contains_key(node))).map(drop);
+    let _ = timeout(shared.timing.election_min, all_known).await;
+    shared.raft.initialize(members).await.map_err(|error| BootstrapError::Initialize(Box::new(error)))?;
     let names: Vec<&str> = voters.keys().map(NodeId::as_str).collect();
     info!(cluster, voters = names.join(", "), "began a cluster");
     shared.search.send_replace("began a cluster; waiting for a leader".to_owned());
     Ok(())
 }
 
-async fn join(shared: &SharedState, cluster: &str, node: &str) -> Result<(), String> {
+async fn join(shared: &SharedState, cluster: &str, node: &str) -> Result<(), BootstrapError> {
     // The lock is held throughout: see `elect`.
     let bound = shared.bound.lock().await;
     if let Some(bound) = bound.as_deref()
         && bound != cluster
     {
-        let problem = format!(
-            "this node's data directory belongs to cluster {bound}, but node `{node}` to {cluster}; delete the \
-             directory so that it joins as a new node"
-        );
+        let problem = BootstrapError::OtherCluster {
+            bound: bound.to_owned(),
+            node: node.to_owned(),
+            cluster: cluster.to_owned(),
+        };
         error!("{problem}");
         return Err(problem);
     }
@@ -244,8 +279,11 @@ fn addressees<'a>(
     members.shuffle(&mut rand::rng());
     members.sort_by_key(|(_, member)| !member.alive);
     seeds.shuffle(&mut rand::rng());
-    let at = |address| members.iter().find(|(_, member)| member.address == address).map(|(node, _)| *node);
-    let mut addresses: BTreeMap<_, _> = seeds.into_iter().take(most_seeds).map(|seed| (seed, at(seed))).collect();
+    let mut addresses = BTreeMap::new();
+    for seed in seeds.into_iter().take(most_seeds) {
+        let node = members.iter().find(|(_, member)| member.address == seed).map(|(node, _)| *node);
+        addresses.insert(seed, node);
+    }
     let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
     for (node, member) in &members {
         let asked = asked.entry(&member.cluster).or_default();
@@ -293,6 +331,7 @@ pub(crate) async fn hello(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Members;
 
     #[test]
     fn only_an_initial_voter_asks_everybody_and_each_cluster_is_asked() {

@@ -62,9 +62,9 @@ async fn compare(shared: &SharedState, has_waited: bool) -> Option<Finding> {
         origin: origin_of(shared.clock.own()),
         is_trusted: shared.clock.trusted().is_some(),
     };
-    let all = || others.iter().chain([&own]);
-    let has_quorum = all().filter(|reading| voters.contains(&reading.node)).count() > voters.len() / 2;
-    let agreeing = all().filter(|reading| reading.agrees_with(&own)).count();
+    let all: Vec<&Reading> = others.iter().chain([&own]).collect();
+    let has_quorum = all.iter().filter(|reading| voters.contains(&reading.node)).count() > voters.len() / 2;
+    let agreeing = all.iter().filter(|reading| reading.agrees_with(&own)).count();
     let is_certain = others.len() == jury.len() || agreeing * 2 > jury.len() + 1;
     (has_quorum && (is_certain || has_waited)).then(|| majority::judge(&own, &others))
 }
@@ -85,7 +85,10 @@ async fn read(shared: &SharedState, node: &NodeId) -> Option<Reading> {
     let asked = Instant::now();
     let answer = timeout(TIMEOUT, hello(shared, address, Some(node))).await.ok()?.ok()?;
     // A process that was stopped meanwhile finds the answer before it finds the timeout.
-    let took = Some(asked.elapsed()).filter(|took| *took <= TIMEOUT)?;
+    let took = asked.elapsed();
+    if took > TIMEOUT {
+        return None;
+    }
     let time = Timestamp(answer.clock_ms.saturating_add(u64::try_from(took.as_millis() / 2).ok()?));
     let is_meant = answer.node == node.as_str() && answer.cluster == *shared.cluster.borrow();
     is_meant.then(|| Reading { node: node.clone(), origin: origin_of(time), is_trusted: answer.trusts_clock })

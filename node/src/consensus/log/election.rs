@@ -97,12 +97,8 @@ fn observe(shared: &SharedState, metrics: &RaftMetrics<Types>, vote_age: Duratio
     let me = shared.me();
     let term = metrics.current_term;
     let membership = metrics.membership_config.membership();
-    let name = |raft_id: RaftId| {
-        let named = membership.get_node(&raft_id).and_then(Peer::node);
-        named.or_else(|| shared.peers.find(raft_id, None).map(|(node, _)| node))
-    };
     let voters: BTreeMap<RaftId, NodeId> =
-        membership.voter_ids().filter_map(|raft_id| Some((raft_id, name(raft_id)?))).collect();
+        membership.voter_ids().filter_map(|raft_id| Some((raft_id, name(shared, metrics, raft_id)?))).collect();
     let votes = membership.voter_ids().any(|raft_id| raft_id == me);
     let leads = metrics.state.is_leader();
     let role = match (leads, votes, membership.get_node(&me).is_some()) {
@@ -124,7 +120,7 @@ fn observe(shared: &SharedState, metrics: &RaftMetrics<Types>, vote_age: Duratio
     let is_backed = (leads && voters.len() == 1) || silence <= shared.timing.election_max * 2;
     if votes
         && is_backed
-        && let Some((raft_id, node)) = metrics.current_leader.and_then(|id| Some((id, name(id)?)))
+        && let Some((raft_id, node)) = metrics.current_leader.and_then(|id| Some((id, name(shared, metrics, id)?)))
     {
         let is_me = leads && raft_id == me && proven == Some(term);
         return Leadership { term, leader: Some((raft_id, node)), is_me, role, voters, is_in_change, own: true };
@@ -140,12 +136,20 @@ fn observe(shared: &SharedState, metrics: &RaftMetrics<Types>, vote_age: Duratio
     }
 }
 
+/// Returns the name of a member, from Raft's membership or else from gossip.
+fn name(shared: &SharedState, metrics: &RaftMetrics<Types>, raft_id: RaftId) -> Option<NodeId> {
+    let named = metrics.membership_config.membership().get_node(&raft_id).and_then(Peer::node);
+    named.or_else(|| shared.peers.find(raft_id, None).map(|(node, _)| node))
+}
+
 /// Writes an entry as the leader of a term. Once this entry is applied, so is everything that was proposed before. The
 /// first such entry founds the cluster.
 async fn prove(shared: &SharedState, term: u64) -> bool {
-    let is_founded = !shared.states.borrow().cluster.is_empty();
-    let found = || shared.proposal(Command::Found { cluster: shared.cluster.borrow().clone() });
-    let request = Request { proposal: (!is_founded).then(found), term: Some(term) };
+    let mut request = Request { proposal: None, term: Some(term) };
+    if shared.states.borrow().cluster.is_empty() {
+        let cluster = shared.cluster.borrow().clone();
+        request.proposal = Some(shared.proposal(Command::Found { cluster }));
+    }
     let written = timeout(shared.timing.election_max, shared.raft.client_write(request)).await;
     matches!(written, Ok(Ok(written)) if written.data != Answer::OtherTerm)
 }

@@ -9,13 +9,14 @@ use std::{
 use futures_util::StreamExt as _;
 use outpost_placement::{PackedState, Proposal, State};
 use outpost_proto::{
-    cluster::v1::{WatchRequest, watch_response::Change},
+    cluster::v1::{WatchRequest, WatchResponse, watch_response::Change},
     id::NodeId,
 };
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
+use tonic::Status;
 use tracing::{debug, info};
 
 use super::{leadership::Leadership, machine, peers::answer_within, shared::SharedState};
@@ -120,7 +121,7 @@ async fn watch(shared: &SharedState, node: Option<&NodeId>, address: SocketAddr)
         };
         let mut state = Arc::clone(&shared.states.borrow());
         let known = state.index;
-        let learned = ready.into_iter().try_for_each(|response| learn(shared, &mut state, response?.change));
+        let learned = learn_all(shared, &mut state, ready);
         progress |= state.index > known;
         machine::publish(&shared.states, &state);
         if let Err(error) = learned {
@@ -128,6 +129,18 @@ async fn watch(shared: &SharedState, node: Option<&NodeId>, address: SocketAddr)
             return progress;
         }
     }
+}
+
+/// Applies changes in order, up to the first error.
+fn learn_all(
+    shared: &SharedState,
+    state: &mut Arc<State>,
+    responses: Vec<Result<WatchResponse, Status>>,
+) -> Result<(), BoxError> {
+    for response in responses {
+        learn(shared, state, response?.change)?;
+    }
+    Ok(())
 }
 
 /// Applies a change to a state. After an error, the node has to ask again.

@@ -47,10 +47,12 @@ impl Leadership {
 
     /// Returns the voters that do not run, in the order of their names.
     pub(super) fn missing_voters(&self, members: &Members) -> Vec<&str> {
-        let runs =
-            |raft_id: RaftId, node: &NodeId| members.get(node).is_some_and(|it| it.alive && it.raft_id == raft_id);
-        let missing = self.voters.iter().filter(|(raft_id, node)| !runs(**raft_id, node));
-        let mut missing: Vec<&str> = missing.map(|(_, node)| node.as_str()).collect();
+        let mut missing = Vec::new();
+        for (raft_id, node) in &self.voters {
+            if !members.get(node).is_some_and(|member| member.alive && member.raft_id == *raft_id) {
+                missing.push(node.as_str());
+            }
+        }
         missing.sort_unstable();
         missing
     }
@@ -92,8 +94,8 @@ impl Leadership {
 
     /// Returns the leader and the voters, as another node has reported them.
     pub(crate) fn from_wire(leader: wire::Leader) -> Self {
-        let voter = |voter: wire::Voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?));
-        let voters = leader.voters.into_iter().filter_map(voter).collect();
+        let voters =
+            leader.voters.iter().filter_map(|voter| Some((voter.raft_id, NodeId::parse(&voter.node).ok()?))).collect();
         let node = NodeId::parse(&leader.node).ok();
         Self { term: leader.term, leader: node.map(|node| (leader.raft_id, node)), voters, ..Self::default() }
     }

@@ -97,13 +97,16 @@ impl Leases {
     pub(crate) fn expired(&self, now: Instant, incarnation: &Incarnation) -> bool {
         let Some((_, since)) = self.leads else { return false };
         let lease = self.waited_for();
-        let has_passed = |time: Duration, from: Instant| now.saturating_duration_since(from) >= time;
+        let led_for = now.saturating_duration_since(since);
         let earlier_grants_ended = match self.predecessor.as_ref().filter(|it| it.node == incarnation.node) {
             // After a long time without a leader, the node may be alive, and needs time to find this one.
-            Some(predecessor) => has_passed(lease, predecessor.last_contact) && has_passed(lease / 2, since),
-            None => has_passed(lease, since),
+            Some(predecessor) => {
+                now.saturating_duration_since(predecessor.last_contact) >= lease && led_for >= lease / 2
+            }
+            None => led_for >= lease,
         };
-        earlier_grants_ended && self.nodes.get(incarnation).is_none_or(|seen| has_passed(lease, seen.at))
+        earlier_grants_ended
+            && self.nodes.get(incarnation).is_none_or(|seen| now.saturating_duration_since(seen.at) >= lease)
     }
 
     /// Returns how long a node must be silent before another node takes over.

@@ -35,7 +35,7 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
         if is_led || gone.is_some() {
             shared.doubtful.store(!is_led, Ordering::Relaxed);
         }
-        since = gone.as_ref().map(|_| since.unwrap_or_else(Instant::now));
+        since = if gone.is_some() { Some(since.unwrap_or_else(Instant::now)) } else { None };
         let lost = match (gone, since) {
             (Some(gone), Some(since)) if since.elapsed() >= shared.timing.dead_after => {
                 Some(tell(&shared, &gone).await)
@@ -86,16 +86,20 @@ async fn tell(shared: &SharedState, gone: &[NodeId]) -> LogLoss {
 /// answer names a leader that this node has yet to hear of.
 fn gone(voters: &BTreeMap<RaftId, NodeId>, answers: &[HelloResponse], cluster: &str) -> Option<Vec<NodeId>> {
     let there: BTreeSet<RaftId> = answers.iter().map(|answer| answer.raft_id).collect();
-    let is_back = |node: &NodeId| answers.iter().any(|answer| answer.node == node.as_str());
-    let gone = voters.iter().filter(|(raft_id, node)| !there.contains(raft_id) && is_back(node));
-    let gone: Vec<NodeId> = gone.map(|(_, node)| node.clone()).collect();
-    let leads = |answer: &HelloResponse| {
-        let leader = answer.leader.as_ref().map(|leader| leader.raft_id).filter(|raft_id| *raft_id != 0);
-        answer.cluster == cluster
-            && leader.is_some_and(|raft_id| !voters.contains_key(&raft_id) || there.contains(&raft_id))
-    };
-    if answers.iter().any(leads) {
-        return None;
+    for answer in answers.iter().filter(|answer| answer.cluster == cluster) {
+        if let Some(leader) = &answer.leader
+            && leader.raft_id != 0
+            && (!voters.contains_key(&leader.raft_id) || there.contains(&leader.raft_id))
+        {
+            return None;
+        }
+    }
+    let mut gone = Vec::new();
+    for (raft_id, node) in voters {
+        let is_back = answers.iter().any(|answer| answer.node == node.as_str());
+        if is_back && !there.contains(raft_id) {
+            gone.push(node.clone());
+        }
     }
     let lost = !gone.is_empty() && voters.len() - gone.len() <= voters.len() / 2;
     lost.then_some(gone)

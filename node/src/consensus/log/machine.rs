@@ -58,6 +58,21 @@ struct Header {
     sha256: String,
 }
 
+/// The reasons why a snapshot can't be decoded.
+#[derive(Debug, thiserror::Error)]
+enum DecodeError {
+    #[error("the snapshot has no header")]
+    NoHeader,
+    #[error("snapshot header: {0}")]
+    Header(serde_json::Error),
+    #[error("the snapshot has format {0}, not {FORMAT}")]
+    Format(u32),
+    #[error("the snapshot's digest does not match")]
+    Digest,
+    #[error("snapshot: {0}")]
+    Body(serde_json::Error),
+}
+
 impl Image {
     fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let body = serde_json::to_vec(self)?;
@@ -68,17 +83,17 @@ impl Image {
         Ok(snapshot)
     }
 
-    fn decode(snapshot: &[u8]) -> Result<Self, String> {
-        let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or("the snapshot has no header")?;
+    fn decode(snapshot: &[u8]) -> Result<Self, DecodeError> {
+        let end = snapshot.iter().position(|byte| *byte == b'\n').ok_or(DecodeError::NoHeader)?;
         let (header, body) = snapshot.split_at(end + 1);
-        let header: Header = serde_json::from_slice(header).map_err(|error| format!("snapshot header: {error}"))?;
+        let header: Header = serde_json::from_slice(header).map_err(DecodeError::Header)?;
         if header.format != FORMAT {
-            return Err(format!("the snapshot has format {}, not {FORMAT}", header.format));
+            return Err(DecodeError::Format(header.format));
         }
         if header.sha256 != HEXLOWER.encode(&Sha256::digest(body)) {
-            return Err("the snapshot's digest does not match".to_owned());
+            return Err(DecodeError::Digest);
         }
-        let mut applied: Self = serde_json::from_slice(body).map_err(|error| format!("snapshot: {error}"))?;
+        let mut applied: Self = serde_json::from_slice(body).map_err(DecodeError::Body)?;
         Arc::make_mut(&mut applied.state).share_programs();
         Ok(applied)
     }
@@ -102,7 +117,7 @@ impl Machine {
     ) -> Result<Self, StoreError> {
         let applied = match store.snapshot()? {
             None => Image::default(),
-            Some(snapshot) => Image::decode(&snapshot).map_err(|problem| store.damaged(problem))?,
+            Some(snapshot) => Image::decode(&snapshot).map_err(|problem| store.damaged(problem.to_string()))?,
         };
         publish(&states, &applied.state);
         Ok(Self { store, applied, states, recent })
@@ -189,7 +204,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let Some(snapshot) = on_disk(&self.store, |store| Ok(store.snapshot()?)).await? else { return Ok(None) };
-        let meta = Image::decode(&snapshot).map_err(|problem| self.store.damaged(problem))?.meta();
+        let meta = Image::decode(&snapshot).map_err(|problem| self.store.damaged(problem.to_string()))?.meta();
         Ok(Some(Snapshot { meta, snapshot }))
     }
 }

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest};
-use outpost_proto::cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus};
+use outpost_placement::State;
+use outpost_proto::{
+    cluster::v1::{ConsensusRequest, ConsensusResponse, consensus_server::Consensus},
+    id::{NodeId, RaftId},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -46,18 +50,24 @@ impl RaftService {
             return Err(Status::failed_precondition("the sender was replaced, and must not come back"));
         }
         if let Some(peer) = peer {
-            let from = request.from;
-            let registered = state.nodes.iter().find(|(_, record)| record.raft_id == from && !record.left);
-            let registered = registered.map(|(node, _)| node.clone());
-            let voter = || shared.leadership.borrow().voters.get(&from).cloned();
-            // When the log of a new cluster begins, nobody is registered yet.
-            let seen = || shared.peers.find(from, None).map(|(node, _)| node);
-            let node = registered.or_else(voter).or_else(seen);
+            let node = self.name_of(request.from, &state);
             let node = node.ok_or_else(|| Status::unavailable("what the sender is called is not known here yet"))?;
             security::may_speak_for(Some(&peer), node.as_str())?;
         }
         shared.bind(&request.cluster).await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(request)
+    }
+
+    /// Returns the name of a member, from the most reliable source that knows it.
+    fn name_of(&self, raft_id: RaftId, state: &State) -> Option<NodeId> {
+        if let Some((node, _)) = state.nodes.iter().find(|(_, record)| record.raft_id == raft_id && !record.left) {
+            return Some(node.clone());
+        }
+        if let Some(node) = self.shared.leadership.borrow().voters.get(&raft_id) {
+            return Some(node.clone());
+        }
+        // When the log of a new cluster begins, nobody is registered yet.
+        self.shared.peers.find(raft_id, None).map(|(node, _)| node)
     }
 }
 

@@ -64,6 +64,12 @@ pub(crate) enum RenewError {
     Unreachable { node: NodeId, problem: String },
 }
 
+impl RenewError {
+    fn unreachable(node: &NodeId, problem: &str) -> Self {
+        Self::Unreachable { node: node.clone(), problem: problem.to_owned() }
+    }
+}
+
 /// The result of an attempt to write an entry.
 pub(crate) enum WriteOutcome {
     Applied(u64, Outcome),
@@ -189,11 +195,9 @@ impl SharedState {
             let renewed = self.grant(&incarnation, applied).await;
             return renewed.ok_or_else(|| RenewError::NoLeader(self.status()));
         }
-        let unreachable = |problem: String| RenewError::Unreachable { node: node.clone(), problem };
-        let (found, member) = self
-            .peers
-            .find(raft_id, Some(&node))
-            .ok_or_else(|| unreachable("gossip does not know where it is".to_owned()))?;
+        let Some((found, member)) = self.peers.find(raft_id, Some(&node)) else {
+            return Err(RenewError::unreachable(&node, "gossip does not know where it is"));
+        };
         let limit = self.timing.lease / 2;
         let mut request = tonic::Request::new(wire::RenewRequest {
             cluster: self.cluster.borrow().clone(),
@@ -204,7 +208,7 @@ impl SharedState {
         request.set_timeout(limit);
         let mut client = self.peers.placement(member.address, Some(&found));
         let answered = answer_within(limit, client.renew(request)).await;
-        let answer = answered.map_err(|status| unreachable(status.message().to_owned()))?;
+        let answer = answered.map_err(|status| RenewError::unreachable(&node, status.message()))?;
         use wire::renew_response::Result as Reply;
         match answer.result {
             Some(Reply::Granted(must_apply)) => {
@@ -214,7 +218,7 @@ impl SharedState {
             Some(Reply::SupersededBy(by)) => Ok(Renewal::Superseded { by }),
             Some(Reply::Unknown(_)) => Ok(Renewal::Unknown),
             Some(Reply::Held(_)) => Ok(Renewal::Held),
-            Some(Reply::NotLeader(_)) | None => Err(unreachable("it leads no more".to_owned())),
+            Some(Reply::NotLeader(_)) | None => Err(RenewError::unreachable(&node, "it leads no more")),
         }
     }
 

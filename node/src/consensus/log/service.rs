@@ -51,6 +51,11 @@ impl Service {
     }
 }
 
+/// Returns the response of a node that does not give its promise.
+fn refusal(reason: String) -> Response<ElectResponse> {
+    Response::new(ElectResponse { agreed: false, reason })
+}
+
 #[tonic::async_trait]
 impl Placement for Service {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
@@ -75,10 +80,9 @@ impl Placement for Service {
         let request = request.into_inner();
         self.of_this_name(&request.cluster_name)?;
         let shared = &self.shared;
-        let refused = |reason: String| Ok(Response::new(ElectResponse { agreed: false, reason }));
         let founded = shared.founded();
         if !founded.is_empty() {
-            return refused(format!("node `{}` belongs to cluster {founded} already", shared.node));
+            return Ok(refusal(format!("node `{}` belongs to cluster {founded} already", shared.node)));
         }
         let mut voters = BTreeMap::new();
         for voter in &request.voters {
@@ -86,21 +90,21 @@ impl Placement for Service {
             voters.insert(node, voter.raft_id);
         }
         if !voters.keys().eq(shared.initial_voters.iter()) {
-            return refused(format!("node `{}` was told of other initial voters", shared.node));
+            return Ok(refusal(format!("node `{}` was told of other initial voters", shared.node)));
         }
         if voters.get(&shared.node) != Some(&shared.me()) {
-            return refused(format!("node `{}` has another data directory than that", shared.node));
+            return Ok(refusal(format!("node `{}` has another data directory than that", shared.node)));
         }
         if request.cluster.is_empty() {
-            return refused("the cluster has no name".to_owned());
+            return Ok(refusal("the cluster has no name".to_owned()));
         }
         let word = Promise { set: bootstrap::digest(&voters), cluster: request.cluster };
         let holds = shared.elect(word.clone()).await.map_err(|error| Status::internal(error.to_string()))?;
         if holds != word {
-            return refused(format!(
+            return Ok(refusal(format!(
                 "node `{}` has given its word for other members; delete its data directory to take that back",
                 shared.node
-            ));
+            )));
         }
         Ok(Response::new(ElectResponse { agreed: true, reason: String::new() }))
     }

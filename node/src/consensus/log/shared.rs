@@ -138,7 +138,9 @@ impl SharedState {
             return Some(difference.to_string());
         }
         let leadership = self.leadership.borrow().clone();
-        if let Some(missing) = leadership.missing_majority(&self.peers.members()).filter(|_| !leadership.is_me) {
+        if !leadership.is_me
+            && let Some(missing) = leadership.missing_majority(&self.peers.members())
+        {
             return Some(missing);
         }
         if self.cluster.borrow().is_empty() || self.states.borrow().cluster.is_empty() {

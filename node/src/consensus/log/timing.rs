@@ -53,7 +53,6 @@ impl Default for Timing {
 impl Timing {
     /// Returns the settings of Raft.
     pub(super) fn raft_config(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: cluster.to_owned(),
             heartbeat_interval: millis(self.heartbeat),
@@ -75,4 +74,8 @@ impl Timing {
         };
         Ok(Arc::new(config.validate()?))
     }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -23,14 +23,21 @@ impl Parent {
     /// Reads the header. A header that is malformed, or there twice, counts as absent.
     #[inline]
     pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
-        let mut all = Some(headers).filter(|headers| !headers.is_empty())?.get_all(TRACEPARENT).iter();
-        Self::parse(all.next()?.as_bytes()).filter(|_| all.next().is_none())
+        if headers.is_empty() {
+            return None;
+        }
+        let mut all = headers.get_all(TRACEPARENT).iter();
+        match (all.next(), all.next()) {
+            (Some(only), None) => Self::parse(only.as_bytes()),
+            _ => None,
+        }
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
         fn hex<const N: usize>(digits: Option<&[u8]>) -> Option<[u8; N]> {
             let mut bytes = [0; N];
-            HEXLOWER.decode_mut(digits.filter(|digits| digits.len() == 2 * N)?, &mut bytes).ok().map(|_| bytes)
+            HEXLOWER.decode_mut(digits.filter(|digits| digits.len() == 2 * N)?, &mut bytes).ok()?;
+            Some(bytes)
         }
         let mut parts = text.split(|byte| *byte == b'-');
         let [version] = hex(parts.next())?;

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, pin::pin, sync::Arc};
 
 use opentelemetry::{
-    KeyValue, SpanId,
+    Context, KeyValue, SpanId,
     trace::{SpanBuilder, SpanKind},
 };
 use outpost_proto::id::ModuleName;
@@ -21,17 +21,26 @@ pub(crate) async fn in_span<F: Future>(
     name: &str,
     work: F,
 ) -> F::Output {
-    let root = || {
-        let tracer = tracer.filter(|tracer| tracer.samples(None))?.clone();
-        Some(Trace { parent: Parent::ROOT, fields: Arc::new([]), tracer: Some(tracer), outside: SpanId::INVALID })
-    };
-    let span = || {
-        let module = KeyValue::new("outpost.module", module.module().to_owned());
-        SpanBuilder::from_name(name.to_owned()).with_kind(SpanKind::Internal).with_attributes([module])
-    };
-    let started = Trace::current().or_else(root).and_then(|mut trace| Some((trace.start(span)?, trace)));
-    let Some((_span, trace)) = started else { return work.await };
+    let Some((_span, trace)) = start(tracer, module, name) else { return work.await };
     let baggage = BaggageGuard::traced(CURRENT.get().baggage, trace);
     let mut work = pin!(work);
     poll_fn(|cx| CURRENT.get().traced(baggage.id(), true).enter(|| work.as_mut().poll(cx))).await
+}
+
+/// Starts a span, and returns it with its trace. Returns `None` if the trace is not recorded.
+fn start(tracer: Option<&Opaque<Tracer>>, module: &ModuleName, name: &str) -> Option<(Context, Trace)> {
+    let mut trace = Trace::current().or_else(|| new_trace(tracer?))?;
+    let span = trace.start(|| {
+        let module = KeyValue::new("outpost.module", module.module().to_owned());
+        SpanBuilder::from_name(name.to_owned()).with_kind(SpanKind::Internal).with_attributes([module])
+    })?;
+    Some((span, trace))
+}
+
+/// Begins a trace, if the tracer samples it.
+fn new_trace(tracer: &Opaque<Tracer>) -> Option<Trace> {
+    if !tracer.samples(None) {
+        return None;
+    }
+    Some(Trace { parent: Parent::ROOT, fields: Arc::new([]), tracer: Some(tracer.clone()), outside: SpanId::INVALID })
 }

@@ -26,9 +26,10 @@ impl Tracer {
     /// Decides whether the call of a client is sampled.
     pub(super) fn samples(&self, parent: Option<Parent>) -> bool {
         // The trace's id must not decide, since the client chooses it.
-        parent
-            .filter(|_| self.sampling.follows_parent)
-            .map_or_else(|| rand::random_bool(self.sampling.ratio), Parent::is_sampled)
+        match parent {
+            Some(parent) if self.sampling.follows_parent => parent.is_sampled(),
+            _ => rand::random_bool(self.sampling.ratio),
+        }
     }
 
     pub(super) fn start(&self, mut span: SpanBuilder, parent: &Context) -> BoxedSpan {

@@ -61,14 +61,16 @@ impl Position {
 fn payload_length(head: &[u8]) -> Option<u64> {
     let [_, second, rest @ ..] = head else { return None };
     let mask = if second & 0x80 == 0 { 0 } else { 4 };
-    let long = |size: usize| {
-        (rest.len() == size + mask).then(|| rest[..size].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+    // The values 126 and 127 mean that the length follows in 2 or 8 bytes.
+    let size = match second & 0x7f {
+        126 => 2,
+        127 => 8,
+        length => return (rest.len() == mask).then_some(u64::from(length)),
     };
-    match second & 0x7f {
-        126 => long(2),
-        127 => long(8),
-        short => (rest.len() == mask).then_some(short.into()),
+    if rest.len() != size + mask {
+        return None;
     }
+    Some(rest[..size].iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
 #[cfg(test)]

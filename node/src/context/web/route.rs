@@ -64,12 +64,12 @@ where
 
     fn call(&mut self, request: Request<A>) -> Self::Future {
         let route = request.extensions().get().map(|matched| Route::new(self.1(matched)));
-        let name = move |mut response: Response<B>| {
+        let response = self.0.call(request).map_ok(move |mut response| {
             if let Some(route) = route {
                 response.extensions_mut().get_or_insert(route);
             }
             response
-        };
-        self.0.call(request).map_ok(name).boxed()
+        });
+        response.boxed()
     }
 }

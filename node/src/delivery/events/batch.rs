@@ -26,7 +26,7 @@ use crate::{
     machine::probes::{self, Rule},
     store::{
         engine::StoreError,
-        entry::{DEAD_LETTER, Entry, Report},
+        entry::{Entry, Report},
     },
     util::Backoff,
 };
@@ -97,7 +97,7 @@ impl Batch {
         match outcome {
             Outcome::Delivered => {
                 if !is_deleted {
-                    self.reports.push(Report { id: entry.id.clone(), attempts: None, due_ms: 0 });
+                    self.reports.push(Report { id: entry.id.clone(), attempts: None });
                 }
                 Rest::Nothing
             }
@@ -111,7 +111,7 @@ impl Batch {
             Outcome::Failed(attempts) | Outcome::NextPeriod(attempts) => {
                 self.show(&attempts.error);
                 self.report(entry, &attempts);
-                let delay = attempts::time_to_retry(&attempts, engine.now_ms());
+                let delay = attempts::time_to_retry(&attempts, engine.now());
                 if attempts.is_dead_letter { Rest::DeadLetter } else { Rest::Retry(delay) }
             }
         }
@@ -122,8 +122,7 @@ impl Batch {
     }
 
     fn report(&mut self, entry: &Entry, attempts: &Attempts) {
-        let due_ms = if attempts.is_dead_letter { DEAD_LETTER } else { attempts.retry_ms.cast_signed() };
-        self.reports.push(Report { id: entry.id.clone(), attempts: Some(attempts.encode_to_vec()), due_ms });
+        self.reports.push(Report { id: entry.id.clone(), attempts: Some(attempts.clone()) });
     }
 
     /// Waits through any failure of the store. Without the reports, the calls would be repeated again and again.
@@ -171,8 +170,8 @@ impl Delivery for EntryDelivery<'_> {
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
-        let (activated, activated_ms) = *self.batch.dispatcher.activated.lock();
-        let is_on_probation = self.entry.at_ms.cast_unsigned() < activated_ms && activated.elapsed() < PROBATION;
+        let (activated, activated_at) = *self.batch.dispatcher.activated.lock();
+        let is_on_probation = self.entry.sent_at < activated_at && activated.elapsed() < PROBATION;
         if self.is_marked || (running.crashes == 0 && !is_on_probation) {
             return Ok(());
         }

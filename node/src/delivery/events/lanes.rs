@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_proto::{admin::v1::Backlog, delivery::DeliveryKind};
+use outpost_proto::{admin::v1::Backlog, delivery::DeliveryKind, id::Timestamp};
 
 use crate::store::{
     entry::Entry,
@@ -166,10 +166,10 @@ impl Lanes {
     }
 
     /// Notes that a module may have written an entry in its own transaction.
-    pub(super) fn written(&mut self, receiver: &str, hash: u16, at_ms: u64, now: Tick) {
+    pub(super) fn written(&mut self, receiver: &str, hash: u16, sent_at: Timestamp, now: Tick) {
         let lane = self.lane(receiver);
         lane.waiting += 1;
-        lane.change(hash, |bucket| bucket.scan_at(now, Some(at_ms)));
+        lane.change(hash, |bucket| bucket.scan_at(now, Some(sent_at)));
     }
 
     /// Takes a summary of all that the store has for the shard. Each bucket is then scanned.
@@ -185,7 +185,7 @@ impl Lanes {
             let lane = self.lane(&summary.receiver);
             lane.waiting += summary.entries;
             lane.change(summary.hash, |bucket| {
-                bucket.scan_at(now, (summary.dead_letters == 0).then_some(summary.oldest_ms));
+                bucket.scan_at(now, (summary.dead_letters == 0).then_some(summary.oldest));
                 bucket.dead_letters = summary.dead_letters;
             });
         }
@@ -214,19 +214,19 @@ impl Lanes {
         None
     }
 
-    /// Ends a read. `page` is `None` if it has failed. `now_ms` is the time since 1970.
+    /// Ends a read. `page` is `None` if it has failed. `time` is the cluster's time.
     pub(super) fn read_ends(
         &mut self,
         permit: &Permit,
         cursor: &Cursor,
         page: Option<EntryPage>,
         now: Tick,
-        now_ms: u64,
+        time: Timestamp,
     ) {
         let lane = self.lane(&permit.receiver);
         lane.queue(permit.is_troubled).running -= 1;
         lane.change(permit.hash, |bucket| match page {
-            Some(page) => bucket.take_page(cursor, page, now, now_ms),
+            Some(page) => bucket.take_page(cursor, page, now, time),
             None => bucket.read_failed(now),
         });
     }
@@ -245,11 +245,11 @@ impl Lanes {
         error.clone_into(&mut self.lane(receiver).error);
     }
 
-    /// Describes each lane for operators. `now_ms` is the time since 1970.
-    pub(super) fn describe(&self, now: Tick, now_ms: u64) -> Vec<Backlog> {
+    /// Describes each lane for operators. `time` is the cluster's time.
+    pub(super) fn describe(&self, now: Tick, time: Timestamp) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (receiver, lane) in &self.lanes {
-            let oldest_ms = lane.buckets.values().filter_map(Bucket::oldest_ms).min();
+            let oldest = lane.buckets.values().filter_map(Bucket::oldest).min();
             let next = if lane.running() > 0 { Some(now) } else { lane.next(usize::MAX).map(|(at, _)| at) };
             backlogs.push(Backlog {
                 kind: DeliveryKind::Call.as_str().to_owned(),
@@ -257,7 +257,7 @@ impl Lanes {
                 waiting: lane.waiting,
                 dead_letters: lane.buckets.values().map(|bucket| bucket.dead_letters).sum(),
                 delivered: lane.delivered,
-                lag_ms: oldest_ms.map(|oldest_ms| now_ms.saturating_sub(oldest_ms)),
+                lag_ms: oldest.map(|oldest| time.millis_since(oldest)),
                 error: lane.error.clone(),
                 next_attempt_ms: next.map(|at| at.saturating_sub(now).as_millis() as u64),
             });

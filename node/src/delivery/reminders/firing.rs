@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use http::HeaderMap;
 use outpost_proto::{
     delivery::{Attempts, DeliveryKind},
+    id::Timestamp,
     shard::Key,
 };
 use tokio::time::timeout;
@@ -46,7 +47,7 @@ impl Firing {
         if self.alarm.has_started {
             // The mark is this instance's own: it could not save the result.
             earlier.is_running = false;
-        } else if checkpoints.follows_crash() && self.alarm.reminder.due_ms <= reminders.began_ms {
+        } else if checkpoints.follows_crash() && self.alarm.reminder.due() <= reminders.began {
             earlier.is_running |= earlier.crashes == 0;
         }
         let is_suspect = earlier.is_running || earlier.crashes > 0;
@@ -62,7 +63,7 @@ impl Firing {
     }
 
     async fn save(&mut self, outcome: Outcome) -> Result<(), CallError> {
-        let now_ms = self.reminders.engine.now_ms();
+        let now = self.reminders.engine.now();
         let ends = matches!(outcome, Outcome::Delivered | Outcome::NextPeriod(_));
         let attempts = match outcome {
             Outcome::Delivered => {
@@ -82,7 +83,7 @@ impl Firing {
         if self.is_pending() {
             self.edit(move |reminder| {
                 reminder.set_attempts(attempts);
-                !ends || reminder.advance(now_ms)
+                !ends || reminder.advance(now)
             })
             .await?;
         }
@@ -118,8 +119,8 @@ impl Delivery for Firing {
         }
     }
 
-    fn next_period_ms(&self, now_ms: u64) -> Option<u64> {
-        self.alarm.reminder.next_period_ms(now_ms)
+    fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
+        self.alarm.reminder.next_period(now)
     }
 
     async fn start(&mut self, running: &Attempts) -> Result<(), Failure> {
@@ -160,13 +161,7 @@ impl Delivery for Firing {
 
 impl Drop for Firing {
     fn drop(&mut self) {
-        let now_ms = self.reminders.engine.now_ms();
-        self.reminders.schedule.give_back(
-            &self.key,
-            &self.alarm.reminder,
-            self.is_marked,
-            self.obstacle.take(),
-            now_ms,
-        );
+        let now = self.reminders.engine.now();
+        self.reminders.schedule.give_back(&self.key, &self.alarm.reminder, self.is_marked, self.obstacle.take(), now);
     }
 }

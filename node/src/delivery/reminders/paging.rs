@@ -8,6 +8,8 @@
 //! **Invariant:** an entity takes its reminders out of the schedule only if they are due after each time that a page has asked
 //! for. So a later page finds them.
 
+use std::time::Duration;
+
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
 
@@ -17,8 +19,8 @@ use crate::store::{
     shard_store::ShardStore,
 };
 
-/// How long before its time a reminder may be read, in milliseconds. It is read at least half as long before.
-const AHEAD_MS: u64 = 60_000;
+/// How long before its time a reminder may be read. It is read at least half as long before.
+const AHEAD: Duration = Duration::from_secs(60);
 /// The most entities of a page. A shard has one and a half pages of overdue reminders in memory, however many there are.
 const PAGE: usize = 64;
 
@@ -28,11 +30,11 @@ impl Reminders {
         let schedule = &self.schedule;
         let context = &self.engine.context;
         let module = context.module().module();
-        let mut cursor = DueCursor::behind_time(-1);
+        let mut cursor = DueCursor::start();
         loop {
-            let until_ms = context.clock.until_trusted().await.0 + AHEAD_MS;
-            schedule.keep_until(until_ms);
-            let page = rows.node.database.due(module, context.range(), &cursor, until_ms.cast_signed(), PAGE).await;
+            let until = context.clock.until_trusted().await.saturating_add(AHEAD);
+            schedule.keep_until(until);
+            let page = rows.node.database.due(module, context.range(), &cursor, until, PAGE).await;
             // The node's own probe reports a store that fails.
             let Ok(page) = page else {
                 sleep(MAX_SLEEP).await;
@@ -43,13 +45,13 @@ impl Reminders {
             }
             if let Some(last) = page.get(PAGE - 1) {
                 cursor = DueCursor::behind(last);
-                while schedule.has_waiting(PAGE / 2, last.due_ms.cast_unsigned()) {
+                while schedule.has_waiting(PAGE / 2, last.due) {
                     let _ = timeout(MAX_SLEEP, schedule.taken.notified()).await;
                 }
             } else {
-                cursor = DueCursor::behind_time(until_ms.cast_signed());
-                schedule.set_paged_until(until_ms);
-                while timeout(MAX_SLEEP, context.clock.reaches(until_ms - AHEAD_MS / 2)).await.is_err() {}
+                cursor = DueCursor::behind_time(until);
+                schedule.set_paged_until(until);
+                while timeout(MAX_SLEEP, context.clock.reaches(until.saturating_sub(AHEAD / 2))).await.is_err() {}
             }
         }
     }

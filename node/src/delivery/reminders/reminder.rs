@@ -6,6 +6,7 @@ use bytes::Bytes;
 use outpost_proto::{
     admin::v1::Delivery,
     delivery::{Attempts, DeliveryKind},
+    id::Timestamp,
     shard::Key,
 };
 use prost::Message;
@@ -166,23 +167,31 @@ impl SavedReminder {
         2 * (size_of::<Self>() + self.encoded_len())
     }
 
+    pub(crate) fn due(&self) -> Timestamp {
+        Timestamp(self.due_ms)
+    }
+
     /// Returns the id of the next firing.
     pub(crate) fn firing(&self) -> String {
         format!("{ID_PREFIX}{:x}-{:x}", self.id, self.due_ms)
     }
 
-    /// Turns a delay into a time. `now_ms` returns the cluster's time, which this node's own clock may not have.
-    pub(crate) fn begin_delay(&mut self, now_ms: impl FnOnce() -> u64) {
+    /// Turns a delay into a time. `now` returns the cluster's time, which this node's own clock may not have.
+    pub(crate) fn begin_delay(&mut self, now: impl FnOnce() -> Timestamp) {
         if std::mem::take(&mut self.is_delay) {
-            let now_ms = now_ms();
-            self.due_ms = self.next_by_calendar(now_ms).unwrap_or(self.due_ms.saturating_add(now_ms));
+            let now = now();
+            self.due_ms =
+                self.next_by_calendar(now).unwrap_or(now.saturating_add(Duration::from_millis(self.due_ms))).0;
         }
     }
 
     /// Returns `None` for a reminder without a calendar. One that can't be read any more is never due.
-    fn next_by_calendar(&self, now_ms: u64) -> Option<u64> {
-        let next_ms = || Cron::parse(&self.cron).ok()?.next_ms(now_ms);
-        (!self.cron.is_empty()).then(|| next_ms().unwrap_or(u64::MAX))
+    fn next_by_calendar(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.cron.is_empty() {
+            return None;
+        }
+        let next = Cron::parse(&self.cron).ok().and_then(|cron| cron.next_after(now));
+        Some(next.unwrap_or(Timestamp::MAX))
     }
 
     /// Returns whether both are the same firing of the same reminder, whatever their attempts.
@@ -219,31 +228,31 @@ impl SavedReminder {
         selection.matches(Some(key), &self.name, self.is_dead_letter())
     }
 
-    /// Returns the first period after `now_ms`, if the reminder is periodic.
-    pub(super) fn next_period_ms(&self, now_ms: u64) -> Option<u64> {
-        match now_ms.saturating_sub(self.due_ms).checked_div(self.every_ms) {
-            Some(missed) => Some(self.due_ms.saturating_add(self.every_ms.saturating_mul(missed + 1))),
-            None => self.next_by_calendar(now_ms.max(self.due_ms)),
+    /// Returns the first period after `now`, if the reminder is periodic.
+    pub(super) fn next_period(&self, now: Timestamp) -> Option<Timestamp> {
+        match now.millis_since(self.due()).checked_div(self.every_ms) {
+            Some(missed) => Some(Timestamp(self.due_ms.saturating_add(self.every_ms.saturating_mul(missed + 1)))),
+            None => self.next_by_calendar(now.max(self.due())),
         }
     }
 
     /// Moves the reminder to its next period. Returns `false` if it has none.
-    pub(super) fn advance(&mut self, now_ms: u64) -> bool {
-        let Some(due_ms) = self.next_period_ms(now_ms) else { return false };
-        self.due_ms = due_ms;
+    pub(super) fn advance(&mut self, now: Timestamp) -> bool {
+        let Some(due) = self.next_period(now) else { return false };
+        self.due_ms = due.0;
         true
     }
 
     /// Ends a firing that has succeeded. Returns whether the reminder is due again.
-    pub(crate) fn end_firing(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn end_firing(&mut self, now: Timestamp) -> bool {
         self.attempts = None;
-        self.advance(now_ms)
+        self.advance(now)
     }
 }
 
 /// Returns the time from which the owner of an entity must know its reminders. It always knows a failing one, to report it.
-pub(crate) fn wanted_from(reminders: &[SavedReminder]) -> Option<u64> {
-    reminders.iter().map(|reminder| if reminder.is_failing() { 0 } else { reminder.due_ms }).min()
+pub(crate) fn wanted_from(reminders: &[SavedReminder]) -> Option<Timestamp> {
+    reminders.iter().map(|reminder| if reminder.is_failing() { Timestamp::MIN } else { reminder.due() }).min()
 }
 
 /// Returns the id of the firing, if a call id is that of a reminder's attempt.
@@ -258,9 +267,9 @@ mod tests {
     #[test]
     fn missed_periods_lead_to_one_firing_and_keep_the_beat() {
         let mut hourly = SavedReminder { due_ms: 100, every_ms: 60, ..SavedReminder::default() };
-        assert!(hourly.advance(400));
+        assert!(hourly.advance(Timestamp(400)));
         assert_eq!(hourly.due_ms, 460);
-        assert!(!SavedReminder { due_ms: 100, ..SavedReminder::default() }.advance(400));
+        assert!(!SavedReminder { due_ms: 100, ..SavedReminder::default() }.advance(Timestamp(400)));
     }
 
     #[test]

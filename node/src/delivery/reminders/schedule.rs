@@ -11,6 +11,7 @@ use std::{
 use outpost_proto::{
     admin::v1::{Backlog, DeliveriesResponse, Delivery},
     delivery::DeliveryKind,
+    id::Timestamp,
     shard::Key,
 };
 use parking_lot::Mutex;
@@ -37,7 +38,7 @@ pub(crate) struct Schedule {
 struct Alarms {
     by_key: BTreeMap<Key, Vec<Alarm>>,
     /// Each key that waits, by the time of its first alarm.
-    queue: BTreeSet<(u64, Key)>,
+    queue: BTreeSet<(Timestamp, Key)>,
     /// The keys with an alarm that is handed out, each with the call id of its attempt. One alarm of a key fires at a time,
     /// since the others would only wait for the entity.
     firing: BTreeMap<Key, String>,
@@ -45,9 +46,9 @@ struct Alarms {
     troubled: BTreeSet<Key>,
     delivered: u64,
     /// The latest time for which a page of the store was requested.
-    kept_until_ms: u64,
+    kept_until: Timestamp,
     /// The time up to which the schedule has all reminders of the store. `None` if there is no store.
-    paged_until_ms: Option<u64>,
+    paged_until: Option<Timestamp>,
 }
 
 /// A firing, as this instance knows it.
@@ -58,21 +59,21 @@ pub(super) struct Alarm {
     pub(super) has_started: bool,
     /// The number of attempts in a row that were postponed.
     postponements: u32,
-    /// The end of the delay after a postponed attempt, in milliseconds since 1970.
-    not_before_ms: u64,
+    /// The end of the delay after a postponed attempt.
+    not_before: Timestamp,
     /// The reason why the last attempt was postponed.
     obstacle: Option<String>,
 }
 
 impl Alarm {
     fn new(reminder: SavedReminder) -> Self {
-        Self { reminder, has_started: false, postponements: 0, not_before_ms: 0, obstacle: None }
+        Self { reminder, has_started: false, postponements: 0, not_before: Timestamp::MIN, obstacle: None }
     }
 
     /// Returns the time of the next attempt.
-    fn at(&self) -> Option<u64> {
-        let retry_ms = self.reminder.attempts.as_ref().map_or(0, |attempts| attempts.retry_ms);
-        (!self.reminder.is_dead_letter()).then_some(self.reminder.due_ms.max(retry_ms).max(self.not_before_ms))
+    fn at(&self) -> Option<Timestamp> {
+        let retry = self.reminder.attempts.as_ref().map_or(Timestamp::MIN, |attempts| Timestamp(attempts.retry_ms));
+        (!self.reminder.is_dead_letter()).then_some(self.reminder.due().max(retry).max(self.not_before))
     }
 
     fn error(&self) -> Option<&str> {
@@ -85,7 +86,7 @@ impl Alarm {
     }
 }
 
-fn first_due(alarms: &[Alarm]) -> Option<u64> {
+fn first_due(alarms: &[Alarm]) -> Option<Timestamp> {
     alarms.iter().filter_map(Alarm::at).min()
 }
 
@@ -156,7 +157,7 @@ impl Schedule {
     /// Forgets the reminders of an entity that leaves memory, if a later page of the store will have them.
     pub(crate) fn leave_to_store(&self, key: &Key, reminders: &[SavedReminder]) {
         let mut alarms = self.alarms.lock();
-        if wanted_from(reminders).is_some_and(|due_ms| due_ms > alarms.kept_until_ms) {
+        if wanted_from(reminders).is_some_and(|due| due > alarms.kept_until) {
             alarms.change(key, Vec::clear);
         }
     }
@@ -177,18 +178,18 @@ impl Schedule {
 /// The firing and paging tasks call these methods.
 impl Schedule {
     /// Notes that the store is being asked for the reminders until a time.
-    pub(super) fn keep_until(&self, until_ms: u64) {
+    pub(super) fn keep_until(&self, until: Timestamp) {
         let mut alarms = self.alarms.lock();
-        alarms.kept_until_ms = until_ms.max(alarms.kept_until_ms);
+        alarms.kept_until = until.max(alarms.kept_until);
     }
 
-    pub(super) fn set_paged_until(&self, until_ms: u64) {
-        self.alarms.lock().paged_until_ms = Some(until_ms);
+    pub(super) fn set_paged_until(&self, until: Timestamp) {
+        self.alarms.lock().paged_until = Some(until);
     }
 
     /// Returns whether this many keys are due by a time.
-    pub(super) fn has_waiting(&self, count: usize, until_ms: u64) -> bool {
-        self.alarms.lock().queue.iter().nth(count - 1).is_some_and(|(at, _)| *at <= until_ms)
+    pub(super) fn has_waiting(&self, count: usize, until: Timestamp) -> bool {
+        self.alarms.lock().queue.iter().nth(count - 1).is_some_and(|(at, _)| *at <= until)
     }
 
     pub(super) fn has_key(&self, key: &Key) -> bool {
@@ -200,15 +201,15 @@ impl Schedule {
     }
 
     /// Returns the time of the next attempt.
-    pub(super) fn next(&self) -> Option<u64> {
+    pub(super) fn next(&self) -> Option<Timestamp> {
         self.alarms.lock().queue.first().map(|(at, _)| *at)
     }
 
     /// Hands out the first alarm that is due. [`Schedule::give_back`] must follow.
-    pub(super) fn take_due(&self, now_ms: u64) -> Option<(Key, Alarm)> {
+    pub(super) fn take_due(&self, now: Timestamp) -> Option<(Key, Alarm)> {
         let mut alarms = self.alarms.lock();
         let (at, key) = alarms.queue.first()?.clone();
-        if at > now_ms {
+        if at > now {
             return None;
         }
         let alarm = alarms.of(&key).iter().find(|alarm| alarm.at() == Some(at))?.clone();
@@ -233,7 +234,7 @@ impl Schedule {
         fired: &SavedReminder,
         has_started: bool,
         obstacle: Option<String>,
-        now_ms: u64,
+        now: Timestamp,
     ) {
         let mut alarms = self.alarms.lock();
         alarms.firing.remove(key);
@@ -242,7 +243,7 @@ impl Schedule {
             alarm.has_started |= has_started;
             alarm.postponements = if obstacle.is_some() { alarm.postponements.saturating_add(1) } else { 0 };
             // The delay also keeps a firing that has panicked from spinning.
-            alarm.not_before_ms = now_ms + POSTPONED.delay(alarm.postponements).as_millis() as u64;
+            alarm.not_before = now.saturating_add(POSTPONED.delay(alarm.postponements));
             alarm.obstacle = obstacle;
         });
         self.changed.notify_one();
@@ -264,17 +265,17 @@ impl Schedule {
         let alarms = self.alarms.lock();
         let all = alarms.by_key.iter().flat_map(|(key, alarms)| alarms.iter().map(move |alarm| (key, alarm)));
         let mut all: Vec<_> = all.filter(|(key, alarm)| alarm.reminder.matches(key, selection)).collect();
-        all.sort_by_key(|(_, alarm)| alarm.reminder.due_ms);
+        all.sort_by_key(|(_, alarm)| alarm.reminder.due());
         let deliveries = all.iter().take(limit).map(|(key, alarm)| alarm.describe(key)).collect();
         DeliveriesResponse { deliveries, total: all.len() as u64, problems: Vec::new() }
     }
 
     /// Summarizes the reminders that are due or failing. Returns `None` if there has never been one.
-    pub(super) fn backlog(&self, now_ms: u64) -> Option<Backlog> {
+    pub(super) fn backlog(&self, now: Timestamp) -> Option<Backlog> {
         let alarms = self.alarms.lock();
-        let overdue = alarms.queue.iter().take_while(|(at, _)| *at <= now_ms).take(MAX_COUNTED).map(|(_, key)| key);
+        let overdue = alarms.queue.iter().take_while(|(at, _)| *at <= now).take(MAX_COUNTED).map(|(_, key)| key);
         let keys: BTreeSet<&Key> = overdue.chain(alarms.firing.keys()).chain(&alarms.troubled).collect();
-        let is_busy = !alarms.firing.is_empty() || alarms.paged_until_ms.is_some_and(|until_ms| until_ms < now_ms);
+        let is_busy = !alarms.firing.is_empty() || alarms.paged_until.is_some_and(|until| until < now);
         if keys.is_empty() && !is_busy && alarms.delivered == 0 {
             return None;
         }
@@ -295,11 +296,10 @@ impl Schedule {
                 continue;
             };
             let failing_since_ms = attempts.as_ref().and_then(|attempts| attempts.failing_since_ms);
-            backlog.lag_ms = backlog.lag_ms.max(now_ms.checked_sub(failing_since_ms.unwrap_or(*due_ms)));
-            if *due_ms <= now_ms {
+            backlog.lag_ms = backlog.lag_ms.max(now.0.checked_sub(failing_since_ms.unwrap_or(*due_ms)));
+            if alarm.reminder.due() <= now {
                 backlog.waiting += 1;
-                backlog.next_attempt_ms =
-                    Some(at.saturating_sub(now_ms).min(backlog.next_attempt_ms.unwrap_or(u64::MAX)));
+                backlog.next_attempt_ms = Some(at.millis_since(now).min(backlog.next_attempt_ms.unwrap_or(u64::MAX)));
             }
         }
         Some(backlog)
@@ -320,9 +320,9 @@ mod tests {
         dead.set_attempts(Some(Attempts { is_dead_letter: true, error: "no".to_owned(), ..Attempts::default() }));
         schedule.set(&key, &[dead]);
         schedule.add(&key, &[SavedReminder::default()]);
-        assert_eq!(schedule.backlog(0).unwrap().dead_letters, 1);
+        assert_eq!(schedule.backlog(Timestamp::MIN).unwrap().dead_letters, 1);
         schedule.set(&key, &[SavedReminder::default()]);
-        assert_eq!(schedule.backlog(0).unwrap().dead_letters, 0);
+        assert_eq!(schedule.backlog(Timestamp::MIN).unwrap().dead_letters, 0);
     }
 
     #[test]
@@ -331,10 +331,10 @@ mod tests {
         let key = Key::new("ada");
         let reminders = [1, 2].map(|id| SavedReminder { id, ..SavedReminder::default() });
         schedule.set(&key, &reminders);
-        let (_, alarm) = schedule.take_due(0).unwrap();
+        let (_, alarm) = schedule.take_due(Timestamp::MIN).unwrap();
         schedule.set(&key, &reminders[1..]);
         assert_eq!(schedule.next(), None);
-        schedule.give_back(&key, &alarm.reminder, true, None, 0);
-        assert_eq!(schedule.take_due(0).unwrap().1.reminder.id, 2);
+        schedule.give_back(&key, &alarm.reminder, true, None, Timestamp::MIN);
+        assert_eq!(schedule.take_due(Timestamp::MIN).unwrap().1.reminder.id, 2);
     }
 }

@@ -39,6 +39,11 @@ impl Key {
         Self { hash, ..self }
     }
 
+    /// Returns the error for an encoded response of this call, in which `what` is damaged.
+    fn invalid(&self, what: &'static str) -> BookError {
+        BookError::Invalid { method: self.method.clone(), call_id: self.call_id.clone(), what }
+    }
+
     fn identity(&self) -> [&str; 3] {
         [&self.method, &self.call_id, &self.client]
     }
@@ -111,8 +116,10 @@ impl<R> Book<R> {
     }
 
     pub(crate) fn look(&self, key: &Key) -> Option<Entry<'_, R>> {
-        let answered = || self.answers.get(key).map(|(answer, _)| Entry::Answered(answer));
-        self.running.get(key).map(Entry::Runs).or_else(answered)
+        if let Some(running) = self.running.get(key) {
+            return Some(Entry::Runs(running));
+        }
+        self.answers.get(key).map(|(answer, _)| Entry::Answered(answer))
     }
 
     /// Writes down a call that begins to run. Its answer will replace an earlier one. Drops old answers to make room.
@@ -221,27 +228,23 @@ fn kept(key: &Key, reply: &Reply) -> KeptAnswer {
 }
 
 fn fields(headers: &HeaderMap) -> Vec<KeptHeader> {
-    let field = |(name, value): (&HeaderName, &HeaderValue)| KeptHeader {
-        name: name.to_string(),
-        value: value.as_bytes().into(),
-    };
-    headers.iter().map(field).collect()
+    headers.iter().map(|(name, value)| KeptHeader { name: name.to_string(), value: value.as_bytes().into() }).collect()
 }
 
 fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), BookError> {
     let KeptAnswer { method, call_id, http_status, headers, body, trailers, has_trailers, client, key_hash } = answer;
-    let invalid = |what| BookError::Invalid { method: method.clone(), call_id: call_id.clone(), what };
-    if !delivery::is_valid(call_id.as_bytes()) {
-        return Err(invalid("its call id"));
+    let key = Key { method, call_id, client, hash: key_hash.and_then(|hash| hash.try_into().ok()) };
+    if !delivery::is_valid(key.call_id.as_bytes()) {
+        return Err(key.invalid("its call id"));
     }
     let status = u16::try_from(http_status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     let reply = Reply {
-        status: status.ok_or_else(|| invalid("its status"))?,
-        headers: headers_of(headers).ok_or_else(|| invalid("a header"))?,
+        status: status.ok_or_else(|| key.invalid("its status"))?,
+        headers: headers_of(headers).ok_or_else(|| key.invalid("a header"))?,
         body: body.into(),
-        trailers: if has_trailers { Some(headers_of(trailers).ok_or_else(|| invalid("a trailer"))?) } else { None },
+        trailers: if has_trailers { Some(headers_of(trailers).ok_or_else(|| key.invalid("a trailer"))?) } else { None },
     };
-    Ok((Key { method, call_id, client, hash: key_hash.and_then(|hash| hash.try_into().ok()) }, reply))
+    Ok((key, reply))
 }
 
 fn headers_of(fields: Vec<KeptHeader>) -> Option<HeaderMap> {

@@ -19,7 +19,7 @@ use http::{
 };
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use outpost_proto::{external::Address, text::with_causes};
+use outpost_proto::external::Address;
 use tokio::{
     sync::{Notify, oneshot},
     time::timeout,
@@ -27,7 +27,7 @@ use tokio::{
 use tokio_util::{io::InspectReader, sync::CancellationToken};
 use tonic::body::Body;
 
-use super::{Externals, Watcher};
+use super::{Externals, Watcher, error::ServerError};
 use crate::{
     BoxError,
     context::message::{Request, Response, prepared},
@@ -74,7 +74,7 @@ impl Dialer {
 
     /// Connects, and waits for the server's first frame. A server sends that even if all its handlers are busy. The
     /// connection keeps `max_streams` at the number of calls that the server allows on it.
-    pub(super) async fn connect(&self, max_streams: Arc<AtomicUsize>) -> Result<Connection, String> {
+    pub(super) async fn connect(&self, max_streams: Arc<AtomicUsize>) -> Result<Connection, ServerError> {
         let Self { address, trust, .. } = self;
         let server = self.server;
         let abort = self.abort.child_token();
@@ -88,7 +88,9 @@ impl Dialer {
             let (speaks, spoke) = oneshot::channel();
             let mut speaks = Some(speaks);
             let stream = InspectReader::new(trust.connect(address, server).await?, move |_| {
-                speaks.take().map(|speaks| speaks.send(()));
+                if let Some(speaks) = speaks.take() {
+                    let _ = speaks.send(());
+                }
             });
             let streams = StreamExecutor::staying();
             let turn = YieldOnce::default();
@@ -115,8 +117,8 @@ impl Dialer {
             unfinished.disarm();
             Ok::<_, BoxError>(Connection { sender, origin })
         };
-        let late = |_| format!("no connection within {}", humantime::format_duration(CONNECT_LIMIT));
-        timeout(CONNECT_LIMIT, connecting).await.map_err(late)?.map_err(|error| with_causes(&*error))
+        let connected = timeout(CONNECT_LIMIT, connecting).await;
+        connected.map_err(|_| ServerError::ConnectTimeout(CONNECT_LIMIT))?.map_err(ServerError::Connect)
     }
 }
 
@@ -137,15 +139,17 @@ impl Connection {
         if let Some(token) = dialer.trust.token() {
             request.headers_mut().insert(header::AUTHORIZATION, token);
         }
-        let answer = self.sender.clone().try_send_request(request).await;
-        answer.map(|response| response.map(ReceivedBody::of_stream)).map_err(|error| {
-            dialer.doubt.notify_one();
-            match error.into() {
-                SendError::Broken(_) if dialer.abort.is_cancelled() => {
-                    SendError::Broken("the server no longer answers".to_owned())
+        match self.sender.clone().try_send_request(request).await {
+            Ok(response) => Ok(response.map(ReceivedBody::of_stream)),
+            Err(error) => {
+                dialer.doubt.notify_one();
+                match error.into() {
+                    SendError::Broken(_) if dialer.abort.is_cancelled() => {
+                        Err(SendError::Broken("the server no longer answers".to_owned()))
+                    }
+                    other => Err(other),
                 }
-                other => other,
             }
-        })
+        }
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-use super::{Server, Watcher, connection::Dialer, interface, subchannel::Subchannel};
+use super::{Server, Watcher, connection::Dialer, error::ServerError, interface, subchannel::Subchannel};
 use crate::link::RETRY;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ impl Watcher {
         let mut failures = 0;
         loop {
             let Err(problem) = self.follow(&address, server, &mut failures).await;
-            self.set(server, Server { problem: Some(problem), ..Server::default() });
+            self.set(server, Server { problem: Some(problem.to_string()), ..Server::default() });
             // A server may end a good connection by its age. Calls wait for the next one.
             if failures > 0 {
                 sleep(RETRY.jittered(failures)).await;
@@ -34,7 +34,7 @@ impl Watcher {
         address: &Address,
         server: SocketAddr,
         failures: &mut u32,
-    ) -> Result<std::convert::Infallible, String> {
+    ) -> Result<std::convert::Infallible, ServerError> {
         let subchannel = Subchannel::open(Dialer::new(self, address, server)).await?;
         let mut fit = None;
         loop {
@@ -43,7 +43,7 @@ impl Watcher {
                 if fit.is_none() {
                     fit = Some(interface::compare(&self.contract.descriptors, &subchannel).await?);
                 }
-                Ok::<_, String>(unwell)
+                Ok::<_, ServerError>(unwell)
             };
             let checked = timeout(CHECK_LIMIT, check).await.ok().transpose()?;
             let is_slow = checked.is_none();
@@ -77,7 +77,7 @@ impl Watcher {
     }
 
     /// Returns why the server should get no calls. The error is that of the connection.
-    async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, String> {
+    async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, ServerError> {
         let mut client = HealthClient::new(subchannel.transport());
         for service in &self.contract.services {
             let mut answer = client.check(HealthCheckRequest { service: service.clone() }).await;
@@ -89,7 +89,7 @@ impl Watcher {
                 Ok(answer) if answer.get_ref().status() == ServingStatus::NotServing => {
                     return Ok(Some("its health check says NOT_SERVING".to_owned()));
                 }
-                Err(status) if status.code() == Code::Unavailable => return Err(status.message().to_owned()),
+                Err(status) if status.code() == Code::Unavailable => return Err(ServerError::Unavailable(status)),
                 Err(status) if status.code() == Code::Unauthenticated && self.contract.trust.token().is_some() => {
                     return Ok(Some("it refuses the token".to_owned()));
                 }
@@ -101,8 +101,7 @@ impl Watcher {
     }
 
     fn set(&self, server: SocketAddr, now: Server) {
-        let state = |it: &Server| (it.subchannel.is_some(), it.problem.clone());
-        if self.servers.borrow().all.get(&server).is_none_or(|known| state(known) == state(&now)) {
+        if self.servers.borrow().all.get(&server).is_none_or(|known| known.has_same_health(&now)) {
             return;
         }
         match (&now.subchannel, &now.problem) {
@@ -115,7 +114,9 @@ impl Watcher {
             }
         }
         self.change(|servers| {
-            servers.all.entry(server).and_modify(|known| *known = Server { priority: known.priority, ..now });
+            if let Some(known) = servers.all.get_mut(&server) {
+                *known = Server { priority: known.priority, ..now };
+            }
         });
     }
 }

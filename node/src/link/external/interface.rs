@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse,
 };
 
-use super::subchannel::Subchannel;
+use super::{error::ServerError, subchannel::Subchannel};
 
 /// The two versions of the protocol have the same messages.
 const PATHS: [&str; 2] = [
@@ -35,23 +35,23 @@ pub(super) struct Fit {
 }
 
 /// Compares each service. A server that does not describe itself is taken to fit. The error is that of the connection.
-pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Subchannel>) -> Result<Fit, String> {
+pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Subchannel>) -> Result<Fit, ServerError> {
     let mut differences = Vec::new();
     for (service, set) in ours {
         let theirs = match describe(service, subchannel).await {
             Ok(theirs) => theirs,
-            Err(status) if status.code() == Code::Unavailable => return Err(status.message().to_owned()),
+            Err(status) if status.code() == Code::Unavailable => return Err(ServerError::Unavailable(status)),
             Err(status) => {
                 tracing::debug!(service, %status, "an external server is not compared");
                 continue;
             }
         };
-        let ours = descriptors::decode(set)?.get_service_by_name(service);
+        let pool = descriptors::decode(set).map_err(|error| ServerError::Descriptors(error.into()))?;
+        let ours = pool.get_service_by_name(service);
         differences.extend(compat::compare(ours.as_slice(), theirs.as_slice()));
     }
     // Server reflection does not tell the options of a method.
     differences.retain(|difference| difference.rule != Rule::SubscriberOpened);
-    let breaks = |rule| !matches!(rule, Rule::MethodRemoved | Rule::FieldRemoved | Rule::EnumValueRemoved);
     let worst = differences.iter().max_by_key(|it| (breaks(it.rule), it.rule == Rule::MethodRemoved));
     Ok(Fit {
         breaks: worst.is_some_and(|it| breaks(it.rule)),
@@ -61,6 +61,11 @@ pub(super) async fn compare(ours: &BTreeMap<String, &[u8]>, subchannel: &Arc<Sub
             false => format!("it lacks {}", it.what),
         }),
     })
+}
+
+/// Returns whether a difference makes one side misread the other.
+fn breaks(rule: Rule) -> bool {
+    !matches!(rule, Rule::MethodRemoved | Rule::FieldRemoved | Rule::EnumValueRemoved)
 }
 
 /// Returns a service of the server, or `None` if the server has no such service.
@@ -77,15 +82,19 @@ async fn describe(service: &str, subchannel: &Arc<Subchannel>) -> Result<Option<
         files => files?,
     };
     let pool = DescriptorPool::global();
-    loop {
-        let is_missing = |name: &&String| !files.contains_key(*name) && pool.get_file_by_name(name).is_none();
-        let Some(import) = files.values().flat_map(|file| &file.dependency).find(is_missing).cloned() else { break };
+    while let Some(import) = missing_import(&files, &pool) {
         files.extend(files_for(MessageRequest::FileByFilename(import.clone()), subchannel).await?);
         if !files.contains_key(&import) {
             return Err(Status::internal(format!("it has no file `{import}`")));
         }
     }
     Ok(descriptors::add(pool, files.into_values().collect()).map_err(Status::internal)?.get_service_by_name(service))
+}
+
+/// Returns a file that one of `files` imports, and that is neither among them nor in `pool`.
+fn missing_import(files: &BTreeMap<String, FileDescriptorProto>, pool: &DescriptorPool) -> Option<String> {
+    let mut imports = files.values().flat_map(|file| &file.dependency);
+    imports.find(|name| !files.contains_key(*name) && pool.get_file_by_name(name).is_none()).cloned()
 }
 
 async fn files_for(

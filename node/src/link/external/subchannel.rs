@@ -21,6 +21,7 @@ use tower::{service_fn, util::BoxCloneService};
 use super::{
     connection::{Connection, Dialer},
     details,
+    error::ServerError,
 };
 use crate::{
     context::message::{Request, Response},
@@ -49,9 +50,20 @@ fn calls(connection: &Arc<Connection>) -> usize {
     Arc::strong_count(connection) - 1
 }
 
+/// Returns a body that holds its connection, and rewrites the status details in its trailers.
+fn response_body(body: Body, connection: Arc<Connection>) -> Body {
+    Body::new(body.map_frame(move |mut frame: Frame<Bytes>| {
+        let _held = &connection;
+        if let Some(trailers) = frame.trailers_mut() {
+            details::rewrite(trailers);
+        }
+        frame
+    }))
+}
+
 impl Subchannel {
     /// Makes the first connection.
-    pub(super) async fn open(dialer: Dialer) -> Result<Arc<Self>, String> {
+    pub(super) async fn open(dialer: Dialer) -> Result<Arc<Self>, ServerError> {
         let max_streams = Arc::new(AtomicUsize::new(usize::MAX));
         let first = dialer.connect(Arc::clone(&max_streams)).await?;
         Ok(Arc::new(Self {
@@ -72,25 +84,16 @@ impl Subchannel {
         };
         let mut response = connection.send(request, &self.dialer).await?;
         details::rewrite(response.headers_mut());
-        let hold = move |mut frame: Frame<Bytes>| {
-            let _held = &connection;
-            if let Some(trailers) = frame.trailers_mut() {
-                details::rewrite(trailers);
-            }
-            frame
-        };
-        Ok(response.map(|body| Body::new(body.map_frame(hold))))
+        Ok(response.map(|body| response_body(body, connection)))
     }
 
     /// Returns the first connection with room for a call. A closed one comes first, so that the health check meets it.
     fn free(&self) -> Option<Arc<Connection>> {
         let connections = self.connections.lock();
-        let has_room = |connection: &&Arc<Connection>| calls(connection) < self.max_streams.load(Ordering::Relaxed);
-        connections
-            .iter()
-            .find(|connection| connection.is_closed())
-            .or_else(|| connections.iter().find(has_room))
-            .cloned()
+        if let Some(closed) = connections.iter().find(|connection| connection.is_closed()) {
+            return Some(Arc::clone(closed));
+        }
+        connections.iter().find(|connection| calls(connection) < self.max_streams.load(Ordering::Relaxed)).cloned()
     }
 
     /// Returns a new connection, or else the one with the fewest calls.
@@ -103,6 +106,7 @@ impl Subchannel {
             match self.dialer.connect(Arc::default()).await {
                 Ok(connection) => self.connections.lock().push(Arc::new(connection)),
                 Err(error) => {
+                    let error = error.to_string();
                     tracing::warn!(server = %self.server, error, "an external server takes no further connection");
                     self.is_refused.store(true, Ordering::Relaxed);
                 }
@@ -123,8 +127,12 @@ impl Subchannel {
     }
 
     /// Checks that the server still takes connections, and ends all calls if it does not.
-    pub(super) async fn probe(&self) -> Result<(), String> {
-        self.dialer.connect(Arc::default()).await.map(drop).inspect_err(|_| self.dialer.abort.cancel())
+    pub(super) async fn probe(&self) -> Result<(), ServerError> {
+        if let Err(error) = self.dialer.connect(Arc::default()).await {
+            self.dialer.abort.cancel();
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Waits until a connection may have ended.

@@ -22,6 +22,7 @@ use futures_util::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{
     Api, Client, Config, ResourceExt as _,
+    config::InferConfigError,
     core::Status,
     runtime::watcher::{self, Event, watcher},
 };
@@ -45,11 +46,13 @@ const GONE: u16 = 410;
 
 /// Watches a Service, and passes its addresses to `tell`, until the future is dropped. `own` are this node's addresses.
 pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Findings)) {
-    let problem = |text: String| Findings { problems: BTreeSet::from([text]), ..Findings::default() };
     let client = loop {
         match connect().await {
             Ok(client) => break client,
-            Err(error) => tell(problem(format!("can't watch seed `{service}`: {error}; it is tried again"))),
+            Err(error) => {
+                let problem = format!("can't watch seed `{service}`: {error}; it is tried again");
+                tell(Findings { problems: BTreeSet::from([problem]), ..Findings::default() });
+            }
         }
         sleep(REFRESH_INTERVAL).await;
     };
@@ -105,19 +108,26 @@ pub(super) async fn watch(service: Service, own: &[SocketAddr], tell: impl Fn(Fi
     }
 }
 
+/// The reasons why there is no client for the Kubernetes API.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(
+        "there is no way to Kubernetes' API: in a pod, have the token of its service account mounted \
+         (`automountServiceAccountToken: true`); elsewhere, let KUBECONFIG name a file ({0})"
+    )]
+    Config(Box<InferConfigError>),
+    #[error("{}", innermost(.0))]
+    Client(Box<kube::Error>),
+}
+
 /// Connects as other clients do: by `KUBECONFIG`, by `~/.kube/config`, or as the pod's service account.
-pub(crate) async fn connect() -> Result<Client, String> {
+pub(crate) async fn connect() -> Result<Client, ConnectError> {
     // kube uses the process's default provider. If none was chosen and crates have brought several, rustls can't choose
     // one.
     let _ = aws_lc_rs::default_provider().install_default();
-    let mut config = Config::infer().await.map_err(|error| {
-        format!(
-            "there is no way to Kubernetes' API: in a pod, have the token of its service account mounted \
-             (`automountServiceAccountToken: true`); elsewhere, let KUBECONFIG name a file ({error})"
-        )
-    })?;
+    let mut config = Config::infer().await.map_err(|error| ConnectError::Config(Box::new(error)))?;
     config.connect_timeout = Some(CONNECT_LIMIT);
-    Client::try_from(config).map_err(|error| innermost(&error))
+    Client::try_from(config).map_err(|error| ConnectError::Client(Box::new(error)))
 }
 
 /// Describes an error in words that do not change from one attempt to the next.

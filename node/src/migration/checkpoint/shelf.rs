@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{
     ObjectStore, ObjectStoreExt as _, PutPayload, local::LocalFileSystem, memory::InMemory, path::Path,
 };
-use outpost_proto::text::with_causes;
+use outpost_proto::{id::Timestamp, text::with_causes};
 use url::Url;
 
 use crate::{
@@ -66,21 +66,21 @@ impl Shelf {
 
     /// Returns a file and its age, by the clocks of its writer and of this node.
     pub(super) async fn read(&self, folder: &str, name: &str) -> Result<(Bytes, Duration), BoxError> {
-        let (content, written_ms) = match self {
+        let (content, written_at) = match self {
             Self::Table(table) => table.read(folder, name).await?,
             Self::Objects { store, root } => {
                 let found = store.get(&below(root, folder).join(name)).await?;
                 let written_ms = u64::try_from(found.meta.last_modified.timestamp_millis()).unwrap_or_default();
                 // A simulated object has the time of the real machine, so its age counts as zero.
-                (found.bytes().await?, if cfg!(outpost_simulation) { u64::MAX } else { written_ms })
+                (found.bytes().await?, if cfg!(outpost_simulation) { Timestamp::MAX } else { Timestamp(written_ms) })
             }
         };
-        Ok((content, Duration::from_millis(clock::wall().0.saturating_sub(written_ms))))
+        Ok((content, clock::wall().saturating_duration_since(written_at)))
     }
 
     pub(super) async fn write(&self, folder: &str, name: &str, chunks: Vec<Bytes>) -> Result<(), BoxError> {
         match self {
-            Self::Table(table) => Ok(table.write(folder, name, chunks, clock::wall().0).await?),
+            Self::Table(table) => Ok(table.write(folder, name, chunks, clock::wall()).await?),
             Self::Objects { store, root } => {
                 Ok(store.put(&below(root, folder).join(name), PutPayload::from_iter(chunks)).await.map(drop)?)
             }
@@ -108,24 +108,27 @@ fn below(root: &Path, folder: &str) -> Path {
     folder.split_terminator('/').fold(root.clone(), Path::join)
 }
 
-/// Returns the store of a URL, and the path in it.
+/// Opens the object store that a URL names.
 fn connect(url: &str) -> Result<Shelf, StartError> {
     let url =
         &Url::parse(url).map_err(|error| StartError::Checkpoints { url: String::new(), error: error.to_string() })?;
-    let shown = without_credentials(url);
-    let refused = |error: String| {
-        let error = error.replace(url.as_str(), &shown);
-        StartError::Checkpoints { url: shown.clone(), error }
-    };
     // The variables have the names that the stores' own tools use, in capitals.
     let options = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
-    let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| refused(with_causes(&error)))?;
-    let folder = url.to_file_path().ok().filter(|_| url.scheme() == "file");
-    let Some(folder) = folder else { return Ok(Shelf::Objects { store: store.into(), root }) };
+    let (store, root) = object_store::parse_url_opts(url, options).map_err(|error| open_error(url, &error))?;
+    let folder = match url.to_file_path() {
+        Ok(folder) if url.scheme() == "file" => folder,
+        _ => return Ok(Shelf::Objects { store: store.into(), root }),
+    };
     // A state is only for the user that the node runs as.
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| refused(with_causes(&error)))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| open_error(url, &error))?;
     // The store of the URL syncs nothing. A loss of power could take the new checkpoint, after the old ones were deleted.
     Ok(Shelf::Objects { store: Arc::new(LocalFileSystem::new().with_fsync(true)), root })
+}
+
+/// Returns the error for a store that can't be opened. The error does not show the URL's credentials.
+fn open_error(url: &Url, error: &(dyn std::error::Error + 'static)) -> StartError {
+    let shown = without_credentials(url);
+    StartError::Checkpoints { error: with_causes(error).replace(url.as_str(), &shown), url: shown }
 }
 
 /// Returns a URL without its credentials, as it may be shown.

@@ -52,6 +52,18 @@ struct Content {
     digest: blake3::Hash,
 }
 
+impl Content {
+    /// Computes the digest, which takes long for a large state.
+    fn new(number: u64, replies: Bytes, state: Vec<Bytes>) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&length_of(&replies)).update(&replies);
+        for chunk in &state {
+            hasher.update(chunk);
+        }
+        Self { number, replies, state, digest: hasher.finalize() }
+    }
+}
+
 impl Writer {
     /// Writes a checkpoint at once, and then one in each interval and for each request, if something has changed. Never returns.
     pub(crate) async fn keep(self: Arc<Self>, every: Duration) {
@@ -106,8 +118,11 @@ impl Writer {
             is_stored = *self.stored.lock() == Some(content.digest);
             self.write(content, self.ownership.epoch().max(since), !is_given).await
         };
-        let late = || Err("it has not ended within node.stop_timeout".into());
-        let Err(error) = timeout(limit, write).await.unwrap_or_else(|_| late()) else { return };
+        let error: BoxError = match timeout(limit, write).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error,
+            Err(_) => "it has not ended within node.stop_timeout".into(),
+        };
         if is_stored || is_given {
             tracing::warn!(module = %self.shard, %error, "the last checkpoint has failed; no change depends on it");
         } else {
@@ -122,15 +137,7 @@ impl Writer {
         // The replies must not be encoded earlier. If a call ends meanwhile, its answer may be here without its effect: the
         // state class allows a crash to lose that. An effect without its answer would happen twice.
         let replies = self.replies.encode();
-        let hash = move || {
-            let mut hasher = blake3::Hasher::new();
-            hasher.update(&length_of(&replies)).update(&replies);
-            for chunk in &state {
-                hasher.update(chunk);
-            }
-            Content { number, replies, state, digest: hasher.finalize() }
-        };
-        Ok(disk::blocking(hash).await?)
+        Ok(disk::blocking(move || Content::new(number, replies, state)).await?)
     }
 
     async fn snapshot(&self) -> Result<Vec<Bytes>, BoxError> {

@@ -84,7 +84,7 @@ impl Driver {
             return self.work(module.clone(), id, async move { MoveEvent::Activated { module, id, loss: None } });
         }
         let hooks = instance.running.activate(epoch);
-        let recovery = self.recovery(instance, epoch).filter(|_| restore);
+        let recovery = if restore { self.recovery(instance, epoch) } else { None };
         let checkpoints = self.deps.checkpoints.clone();
         let ownership = instance.running.ownership.clone();
         let limit = self.deps.start_timeout;
@@ -257,8 +257,10 @@ impl Driver {
         });
         let cut = self.instances.get(&id).map(|instance| instance.cut.told()).unwrap_or_default();
         tracing::debug!(%module, move_id, ?waited, cut, "given away");
-        // If the release is lost, the target asks again.
-        let _ = self.asked.remove(&id).map(|release| release.send(Release { waited, cut }));
+        if let Some(release) = self.asked.remove(&id) {
+            // If the release is lost, the target asks again.
+            let _ = release.send(Release { waited, cut });
+        }
     }
 
     /// Returns whether the state of a module moves with the module.

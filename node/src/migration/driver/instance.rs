@@ -115,8 +115,11 @@ impl Instance {
 }
 
 fn services(running: &FactoryRun, built: Vec<BuiltService>, kept: &Arc<Dedupe>) -> Services {
-    let wire = |local: Local| local.behind(Arc::clone(&running.gate)).keeping(Arc::clone(kept));
-    built.into_iter().map(|BuiltService { service, local }| (service, wire(local))).collect()
+    let mut services = Services::new();
+    for BuiltService { service, local } in built {
+        services.push((service, local.behind(Arc::clone(&running.gate)).keeping(Arc::clone(kept))));
+    }
+    services
 }
 
 /// Waits for the calls inside a closed gate. Ends streams after `grace`, and cuts off all calls after `limit`.

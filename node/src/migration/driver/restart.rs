@@ -26,13 +26,27 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Driver, FactoryRun, finish_calls};
-use crate::module::{BuiltService, Replacement};
+use crate::module::{BuiltService, Replacement, StartError};
 
 /// The time after which the log is asked again for a new epoch.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The result of a restart: the new life of the instance, or an error for people.
-type RestartResult = Result<(FactoryRun, Vec<BuiltService>), String>;
+/// The result of a restart: the new life of the instance.
+type RestartResult = Result<(FactoryRun, Vec<BuiltService>), RestartError>;
+
+/// The reasons why a restart fails.
+#[derive(Debug, thiserror::Error)]
+enum RestartError {
+    #[error(transparent)]
+    Factory(#[from] StartError),
+    /// Formatting a module's error runs its code, which may panic. So the restart does it, and not the driver.
+    #[error("{message}")]
+    Activation { message: String },
+    #[error("the module was not activated within node.start_timeout")]
+    Timeout,
+    #[error("the restart panicked")]
+    Panicked,
+}
 
 /// The state of an instance that has failed.
 #[derive(Debug)]
@@ -80,14 +94,18 @@ impl Driver {
     }
 
     fn step(&mut self, module: &ModuleName, id: InstanceId) {
-        let (Some(instance), Some(runnable)) = (self.instances.get_mut(&id), self.modules.get(module)) else { return };
+        let Some(instance) = self.instances.get_mut(&id) else { return };
+        let Some(runnable) = self.modules.get(module) else { return };
         let supervisor = Arc::clone(&runnable.supervisor);
         let has_state = runnable.class.is_some();
-        let Some(opened) = instance.opened.filter(|_| !self.deps.offers.now().contains_key(module)) else {
-            if let Some(down) = &mut instance.down {
-                down.job = None;
+        let opened = match instance.opened {
+            Some(opened) if !self.deps.offers.now().contains_key(module) => opened,
+            _ => {
+                if let Some(down) = &mut instance.down {
+                    down.job = None;
+                }
+                return;
             }
-            return;
         };
         let FactoryRun { gate, tasks, ownership, .. } = &instance.running;
         let Some(replacement) = tasks.replacement() else { return };
@@ -119,7 +137,7 @@ impl Driver {
         match down.job.as_mut().map(|(_, result)| result.try_recv()) {
             None => {}
             Some(Err(_)) => return,
-            Some(Ok(Err(error))) => *down = Outage::after(supervisor.module_failed(module, &error)),
+            Some(Ok(Err(error))) => *down = Outage::after(supervisor.module_failed(module, &error.to_string())),
             Some(Ok(Ok((running, built)))) => {
                 supervisor.facts.host.instances.watch(&running.gate);
                 let old = instance.replace(running, built);
@@ -143,7 +161,7 @@ impl Driver {
         let job = Handle::current().spawn(async move {
             let restarted = std::panic::AssertUnwindSafe(restart).catch_unwind().await;
             // The driver may have given the restart up.
-            let _ = done.send(restarted.unwrap_or_else(|_| Err("the restart panicked".to_owned())));
+            let _ = done.send(restarted.unwrap_or(Err(RestartError::Panicked)));
             supervisor.driver.notify_one();
         });
         if let Some(down) = self.instances.get_mut(&id).and_then(|instance| instance.down.as_mut()) {
@@ -177,7 +195,7 @@ impl Driver {
             tasks.interrupt();
             tasks.stop(seal_timeout).await;
             sleep_until(due).await;
-            let (running, built) = build.await.map_err(|error| error.to_string())?;
+            let (running, built) = build.await?;
             let activate = async {
                 if let Some((old, new)) = state.as_ref().zip(running.state.as_ref()) {
                     new.load(old.save().await?).await?;
@@ -187,8 +205,8 @@ impl Driver {
             let _turn = turn.await;
             match timeout(start_timeout, activate).await {
                 Ok(Ok(())) => Ok((running, built)),
-                Ok(Err(error)) => Err(with_causes(&*error)),
-                Err(_) => Err("the module was not activated within node.start_timeout".to_owned()),
+                Ok(Err(error)) => Err(RestartError::Activation { message: with_causes(&*error) }),
+                Err(_) => Err(RestartError::Timeout),
             }
         }
     }

@@ -55,7 +55,8 @@ impl Driver {
 
     pub(super) fn split(&mut self, module: ModuleName, id: InstanceId, move_id: u64, count: u16, term: Option<u64>) {
         let Some(sealing) = self.sealing(module.clone(), id, move_id, term) else { return };
-        let (Some(instance), Some(parent)) = (self.instances.get(&id), self.modules.get(&module)) else { return };
+        let Some(instance) = self.instances.get(&id) else { return };
+        let Some(parent) = self.modules.get(&module) else { return };
         let starts = module.shards(count).zip(parent.shard.range.divide(count)).map(|(name, range)| {
             let built = self.run_factory(self.prepare_as(parent, &name, range));
             async move { built.await.map(|(running, built)| Child { name, range, running, built }) }.boxed()

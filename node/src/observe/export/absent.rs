@@ -3,15 +3,21 @@
 use super::Variables;
 use crate::{context::trace::tracer::Tracer, util::Opaque};
 
+/// The reason why this program can't export traces.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the variables OTEL_* ask for traces, but this program lacks the feature `otlp` of outpost-rs; build it with that \
+     feature, or set OTEL_SDK_DISABLED=true"
+)]
+pub(crate) struct ExportError;
+
 /// An export, which this program can't make.
 pub(crate) enum Export {}
 
 impl Export {
     /// Refuses the variables, so that nobody waits for traces that never come.
-    pub(crate) fn new(_: Variables<'_>) -> Result<Self, String> {
-        Err("the variables OTEL_* ask for traces, but this program lacks the feature `otlp` of outpost-rs; build it with that \
-             feature, or set OTEL_SDK_DISABLED=true"
-            .to_owned())
+    pub(crate) fn new(_: Variables<'_>) -> Result<Self, ExportError> {
+        Err(ExportError)
     }
 
     pub(crate) fn start(self, _: &str, _: &str, _: &str) -> (Opaque<Tracer>, Exporter) {

@@ -173,7 +173,7 @@ fn jwk_set_without_a_usable_key_is_refused() {
         jwk[key] = value;
         set(&[jwk])
     };
-    let fault = |set: &[u8]| Tokens::new(set, &settings()).unwrap_err();
+    let fault = |set: &[u8]| Tokens::new(set, &settings()).unwrap_err().to_string();
     assert!(fault(b"no json").contains("JWK Set"));
     assert!(fault(&set(&[])).contains("none of its keys"));
     assert!(fault(&changed("use", json!("enc"))).contains("none of its keys"));

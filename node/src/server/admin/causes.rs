@@ -66,8 +66,8 @@ fn record<'a>(state: &'a State, node: &NodeId, member: &Member) -> Option<&'a No
 fn separate_files(state: &State, record: &Node) -> Option<String> {
     let own = record.store.as_ref()?.as_ref().ok()?;
     let recorded = state.store.as_ref()?;
-    let is_recorded = |other: &Node| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id);
-    let is_in_use = state.nodes.values().any(|other| !other.left && is_recorded(other));
+    let mut present = state.nodes.values().filter(|other| !other.left);
+    let is_in_use = present.any(|other| matches!(&other.store, Some(Ok(store)) if store.id == recorded.id));
     (own.is_sqlite() && recorded.is_sqlite() && is_in_use).then(|| {
         format!(
             "durable modules can't run: each node has its own SQLite file, and the data is in {}, so there is no \

@@ -64,7 +64,8 @@ impl Operators {
     ) -> Result<EntitiesResponse, AdminError> {
         let state = self.state();
         self.stored_module(asker, &state, &request.module)?;
-        self.catalog(&request.module)?.entities(recorded(&state), request).await.map_err(AdminError::Store)
+        let listed = self.catalog(&request.module)?.entities(recorded(&state), request).await;
+        listed.map_err(|error| AdminError::Store(error.to_string()))
     }
 
     /// Lists the deliveries of a module: those that the owners of its shards know, and those that only the store knows.
@@ -83,7 +84,7 @@ impl Operators {
         let selection = Selection::new(request.filter.as_ref(), request.only_dead_letters);
         let limit = reports::MAX_LISTED.min(request.limit as usize);
         let stored = self.catalog(module.as_str())?.deliveries(recorded(&state), &selection, limit).await;
-        let mut stored = stored.map_err(AdminError::Store)?;
+        let mut stored = stored.map_err(|error| AdminError::Store(error.to_string()))?;
         let shards = state.shards.of(module.as_str());
         for delivery in &mut stored.deliveries {
             let shard = shards.iter().find(|(_, range)| range.contains(&delivery.key));

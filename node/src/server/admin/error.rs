@@ -7,7 +7,7 @@ use outpost_proto::{
 };
 use tonic::{Code, Status};
 
-use crate::{consensus::ProposeError, security::OperatorDenial};
+use crate::{BoxError, consensus::ProposeError, security::OperatorDenial};
 
 /// The reason why an operator's request has failed.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +39,9 @@ pub(crate) enum AdminError {
     #[error("module `{module}` is at index {current}, not {expected}: it was changed meanwhile; look at it again")]
     ModuleChanged { module: ModuleName, expected: u64, current: u64 },
     #[error("module `{module}` can't move to {node}: {problem}")]
-    CannotMove { module: ModuleName, node: String, problem: String },
+    CannotMove { module: ModuleName, node: String, problem: MoveError },
     #[error("can't abort a move of module `{module}`: {problem}")]
-    CannotAbort { module: ModuleName, problem: String },
+    CannotAbort { module: ModuleName, problem: AbortError },
     #[error(
         "the in-memory state of {} on {node} can't move and would be lost; drain the node anyway with --lose-state, or \
          register modules without state with `.stateless()`",
@@ -68,6 +68,70 @@ pub(crate) enum AdminError {
     Store(String),
     #[error("{0}")]
     Propose(#[from] ProposeError),
+}
+
+impl AdminError {
+    pub(super) fn cannot_move(module: &ModuleName, to: impl ToString, problem: MoveError) -> Self {
+        Self::CannotMove { module: module.clone(), node: to.to_string(), problem }
+    }
+}
+
+/// The reason why a module can't move.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MoveError {
+    #[error(
+        "its state can't travel, and what it has in memory would be lost; move it all the same with --lose-state, or \
+         register it with `.stateless()` if it has none"
+    )]
+    FixedState,
+    #[error("its state can't follow it out of the program; move it all the same with --lose-state")]
+    StateStaysInside,
+    #[error("it is pinned to {node} ({reason}); use `outpost unpin {}` first", .module.module())]
+    Pinned { module: ModuleName, node: NodeId, reason: String },
+    /// The scheduler rules out the target node.
+    #[error("{reason}")]
+    Ineligible { reason: String },
+    #[error("it has left the cluster")]
+    TargetLeft,
+    #[error("each of its shards has an index of its own; name one shard")]
+    IndexOfShards,
+    #[error("{0} is starting or moving; try again")]
+    ShardBusy(ModuleName),
+    #[error("it is not placed yet; `outpost why` tells the reason")]
+    NotPlaced,
+    #[error("it is a pool; choose its hosts with `require`, by `outpost apply`")]
+    Pool,
+    #[error("it is on its way back from its external address; try again")]
+    Returning,
+    #[error("it is on its way to {0} already")]
+    AlreadyMoving(NodeId),
+    #[error("{0} has not begun to serve it yet; try again")]
+    NotServing(NodeId),
+    #[error("it has not left {0} yet; `--to {0}` keeps it there")]
+    NotLeft(NodeId),
+    #[error("the program has no code for it")]
+    NoCode,
+    #[error("it has no address; give one with --address")]
+    NoAddress,
+    #[error("{0}")]
+    InvalidAddress(BoxError),
+    #[error("{node} can't use {address}: {problem}")]
+    Unreachable { node: NodeId, address: String, problem: String },
+}
+
+/// The reason why a move can't be aborted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AbortError {
+    #[error("no move of it is under way")]
+    NotMoving,
+    #[error("the move that is under way is {id}, to {to}")]
+    OtherMove { id: u64, to: NodeId },
+    #[error("name one of its shards, as `outpost modules --moving` lists them")]
+    Sharded,
+    #[error("it was too late: {event}")]
+    TooLate { event: String },
+    #[error("it has long ended")]
+    LongEnded,
 }
 
 impl From<OperatorDenial> for Status {

@@ -12,15 +12,11 @@ use outpost_proto::{
 };
 use tonic::{Response, Status};
 
-use super::{AdminError, Operators, with_reason};
+use super::{AdminError, MoveError, Operators, with_reason};
 use crate::{
     membership::{Members, Reach},
     security::Operator,
 };
-
-fn cannot(module: &ModuleName, to: &str, problem: impl ToString) -> AdminError {
-    AdminError::CannotMove { module: module.clone(), node: to.to_owned(), problem: problem.to_string() }
-}
 
 impl Operators {
     /// Makes a module external, if this node finds a server that is healthy and fits.
@@ -37,20 +33,17 @@ impl Operators {
         let rules = spec.modules.entry(module.clone()).or_default();
         let known = rules.address.clone().or_else(|| self.externals.contract(&module)?.address.clone());
         let address = Some(request.address).filter(|address| !address.is_empty()).or(known.clone());
-        let address = address.ok_or_else(|| cannot(&module, TARGET, "it has no address; give one with --address"))?;
-        address.parse::<Address>().map_err(|error| cannot(&module, TARGET, error))?;
+        let address = address.ok_or_else(|| AdminError::cannot_move(&module, TARGET, MoveError::NoAddress))?;
+        address
+            .parse::<Address>()
+            .map_err(|error| AdminError::cannot_move(&module, TARGET, MoveError::InvalidAddress(error.into())))?;
         // Whoever chooses the address gets the module's calls, and the node's credentials for it.
         if known.as_ref() != Some(&address) {
             asker.may_change_all()?;
         }
         let loses = declared.state.is_some();
         if loses && declared.sharding.is_none() && !request.lose_state && !rules.lose_state {
-            return Err(cannot(
-                &module,
-                TARGET,
-                "its state can't follow it out of the program; move it all the same with --lose-state",
-            )
-            .into());
+            return Err(AdminError::cannot_move(&module, TARGET, MoveError::StateStaysInside).into());
         }
         // These rules tell the kind for the return.
         match (rules.kind, declared.kind) {
@@ -66,8 +59,12 @@ impl Operators {
         let upstream = self.externals.open(&module, &address);
         let health = upstream.checked().await;
         if !health.is_ready {
-            let problem = format!("{} can't use {address}: {}", self.view.me, health.problem.unwrap_or_default());
-            return Err(cannot(&module, TARGET, problem).into());
+            let problem = MoveError::Unreachable {
+                node: self.view.me.clone(),
+                address,
+                problem: health.problem.unwrap_or_default(),
+            };
+            return Err(AdminError::cannot_move(&module, TARGET, problem).into());
         }
         let why = with_reason(format!("move {module} to {address}"), &request.why);
         self.change(Some(version), asker, request.by, why, |_, _| Ok(document)).await
@@ -83,16 +80,19 @@ impl Operators {
     ) -> Result<Response<Changed>, Status> {
         let state = self.state();
         if self.module(&state, module.as_str())?.1.kind == Kind::External {
-            return Err(cannot(&module, node.as_str(), "the program has no code for it").into());
+            return Err(AdminError::cannot_move(&module, &node, MoveError::NoCode).into());
         }
         let version = state.spec().0;
         let mut spec = state.spec().1.clone();
         let rules = spec.modules.entry(module.clone()).or_default();
-        rules.kind =
-            (!rules.pool.is_empty()).then_some(KindName::Pool).or(rules.replicas.map(|_| KindName::Replicated));
+        rules.kind = if rules.pool.is_empty() {
+            rules.replicas.is_some().then_some(KindName::Replicated)
+        } else {
+            Some(KindName::Pool)
+        };
         rules.lose_state = false;
         if let Some(reason) = self.obstacle(&state, &spec, &module, &node) {
-            return Err(cannot(&module, node.as_str(), reason).into());
+            return Err(AdminError::cannot_move(&module, &node, MoveError::Ineligible { reason }).into());
         }
         let document = Document::of("move", spec);
         self.check(&state, &document)?;
@@ -113,12 +113,7 @@ impl Operators {
                     && !assignment.names(&node)
                     && let Some(host) = assignment.hosts().first() =>
             {
-                return Err(cannot(
-                    &module,
-                    node.as_str(),
-                    format!("it has not left {host} yet; `--to {host}` keeps it there"),
-                )
-                .into());
+                return Err(AdminError::cannot_move(&module, &node, MoveError::NotLeft((*host).clone())).into());
             }
             _ => {}
         }
@@ -173,12 +168,13 @@ pub(super) fn describe(
 
 /// Says for each node how it reaches an external module.
 pub(super) fn verdicts(module: &ModuleName, members: &Members) -> Vec<NodeVerdict> {
-    let verdict = |(node, Reach { up, known, problem, .. }): (&NodeId, &Reach)| {
-        let reason = format!(
-            "it reaches {up} of {known} servers{}",
-            problem.as_ref().map(|it| format!("; {it}")).unwrap_or_default()
-        );
-        NodeVerdict { node: node.to_string(), host: false, eligible: false, reason }
-    };
-    reaches(module, members).into_iter().map(verdict).collect()
+    let mut verdicts = Vec::new();
+    for (node, Reach { up, known, problem, .. }) in reaches(module, members) {
+        let mut reason = format!("it reaches {up} of {known} servers");
+        if let Some(problem) = problem {
+            reason += &format!("; {problem}");
+        }
+        verdicts.push(NodeVerdict { node: node.to_string(), host: false, eligible: false, reason });
+    }
+    verdicts
 }

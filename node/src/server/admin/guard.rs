@@ -98,20 +98,18 @@ pub(crate) fn table(
 ) -> Table {
     let workers = Executor::new(workers.clone(), workers.clone());
     let strangers = Arc::default();
-    let guarded = |service: &str, right, served: Box<dyn GrpcService>| {
-        let guarded =
-            GuardedService { service: served, right, admission: admission.clone(), strangers: Arc::clone(&strangers) };
-        Arc::new(Slot::built_in(service, Box::new(guarded)))
-    };
-    let of_program = |slot: &Arc<Slot>, right| {
-        let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
-        guarded(slot.service(), right, Box::new(program))
-    };
+    let mut services: Vec<(&str, Right, Box<dyn GrpcService>)> = vec![(ADMIN, Right::Method, Box::new(api))];
     let modules = program.slots().filter(|slot| !slot.is_built_in() && !slot.service.is_web);
-    let modules = modules.map(|slot| of_program(slot, Right::Call(slot.module().clone())));
-    let reflection = reflection.iter().map(|slot| of_program(slot, Right::Read));
-    let api = guarded(ADMIN, Right::Method, Box::new(api));
-    Table::new(std::iter::once(api).chain(reflection).chain(modules))
+    let modules = modules.map(|slot| (slot, Right::Call(slot.module().clone())));
+    for (slot, right) in reflection.iter().map(|slot| (slot, Right::Read)).chain(modules) {
+        let program = Program { slot: Arc::clone(slot), in_flight: in_flight.clone(), workers: workers.clone() };
+        services.push((slot.service(), right, Box::new(program)));
+    }
+    Table::new(services.into_iter().map(|(name, right, service)| {
+        let guarded =
+            GuardedService { service, right, admission: admission.clone(), strangers: Arc::clone(&strangers) };
+        Arc::new(Slot::built_in(name, Box::new(guarded)))
+    }))
 }
 
 impl GrpcService for GuardedService {
@@ -132,8 +130,7 @@ impl GrpcService for GuardedService {
                 self.service.call(request)
             }
             Err(forbidden) => {
-                let seldom = || self.strangers.lock().may_log();
-                if !matches!(forbidden, OperatorDenial::Stranger(_)) || seldom() {
+                if !matches!(forbidden, OperatorDenial::Stranger(_)) || self.strangers.lock().may_log() {
                     tracing::warn!(from, method, error = %forbidden, "refused an operator");
                 }
                 Box::pin(async move { Ok(Status::from(forbidden).into_http()) })

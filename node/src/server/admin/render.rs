@@ -34,19 +34,18 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
     let voters = leadership.voters.iter().map(|(id, node)| voter(*id, node, leadership, members)).collect();
     let votes: BTreeSet<&NodeId> = leadership.voters.values().collect();
     // A lost leader keeps its title until the other voters notice.
-    let there = |node: &NodeId| members.get(node).is_some_and(|member| member.alive);
-    let leader = leadership.leader.as_ref().map(|(_, node)| node.clone()).filter(there);
+    let leader = leadership.leader.as_ref().map(|(_, node)| node.clone()).filter(|node| is_alive(members, node));
     // Gossip still remembers departed nodes that the log was told to forget.
     let there = members.iter().filter(|(_, member)| member.alive && member.lifecycle != Lifecycle::Leaving);
     let names: BTreeSet<&NodeId> = state.nodes.keys().chain(there.map(|(name, _)| name)).collect();
     // Gossip forgets a dead node after a while.
-    let is_crashed = |name: &&&NodeId| {
-        !members.contains_key(**name)
-            && state.nodes.get(**name).is_some_and(|record| !record.left)
-            && !votes.contains(**name)
+    let crashed = names.iter().copied().filter(|&name| {
+        !members.contains_key(name)
+            && state.nodes.get(name).is_some_and(|record| !record.left)
+            && !votes.contains(name)
             && !state.assignments.values().any(|assignment| assignment.names(name))
-    };
-    let crashed = names.iter().filter(is_crashed).map(ToString::to_string).collect();
+    });
+    let crashed = crashed.map(ToString::to_string).collect();
     let mut assigned: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for module in &modules {
         for host in module.hosts.iter().filter(|host| !module.shards.is_empty() || host.state == "serving") {
@@ -91,6 +90,10 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         crashed,
         notes: orphans(state, now).collect(),
     }
+}
+
+fn is_alive(members: &Members, node: &NodeId) -> bool {
+    members.get(node).is_some_and(|member| member.alive)
 }
 
 /// Says why this node knows no leader that runs.
@@ -175,10 +178,10 @@ impl<'a> Modules<'a> {
             kind: assignment.map_or(asked, |assignment| assignment.hosting.kind()).to_owned(),
             replicas: wanted.into(),
             state_class: declared.map(|declared| declared.state).unwrap_or_default().as_str().to_owned(),
-            services: declared
-                .filter(|_| !module.is_shard())
-                .map(|declared| declared.services.clone())
-                .unwrap_or_default(),
+            services: match declared {
+                Some(declared) if !module.is_shard() => declared.services.clone(),
+                _ => Vec::new(),
+            },
             state: match module_state(assignment, &hosts, wanted.into(), members) {
                 "serving" if self.due.contains(module) => "moving",
                 state => state,
@@ -269,7 +272,6 @@ fn node<'a>(
         (_, None) => "dead",
     };
     modules.extend(known.into_iter().flat_map(|member| member.hosting.keys()).map(ModuleName::module));
-    let of = |get: fn(&Member) -> &String| known.map(get).cloned().unwrap_or_default();
     proto::ClusterNode {
         name: name.to_string(),
         generation: known.map(|member| member.generation).or(record.map(|record| record.generation)).unwrap_or(0),
@@ -282,10 +284,10 @@ fn node<'a>(
             .or(record.map(|record| record.version.clone()))
             .unwrap_or_default(),
         protocol: known.map(|member| member.protocol).or(record.map(|record| record.protocol)).map_or(0, |it| it.0),
-        ingress: of(|member| &member.ingress),
+        ingress: known.map(|member| member.ingress.clone()).unwrap_or_default(),
         tls: known.is_some_and(|member| member.ingress_tls),
         address: known.map(|member| member.address.to_string()).unwrap_or_default(),
-        admin: of(|member| &member.admin),
+        admin: known.map(|member| member.admin.clone()).unwrap_or_default(),
         certificate_expires_ms: known.map_or(0, |member| member.trust.expires.0),
         gossip_keys: known.map(|member| member.trust.keys.clone()).unwrap_or_default(),
         persistent: known.map(|member| member.persistent).or(record.map(|record| record.persistent)).unwrap_or(false),
@@ -303,6 +305,11 @@ fn node<'a>(
 fn has_replaced_owner(member: &Member, node: &NodeId, assignment: &Assignment) -> bool {
     let Hosting::Exclusive { owner, .. } = &assignment.hosting else { return false };
     owner.node == *node && member.generation > owner.generation
+}
+
+/// Returns whether a node is alive, and has not restarted since it became the owner of an assignment.
+fn is_running(node: &NodeId, assignment: &Assignment, members: &Members) -> bool {
+    members.get(node).is_some_and(|member| member.alive && !has_replaced_owner(member, node, assignment))
 }
 
 fn hosts(module: &ModuleName, assignment: &Assignment, members: &Members) -> Vec<proto::ModuleHost> {
@@ -350,9 +357,8 @@ fn movement(
     let from =
         assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
     let to = &movement.to.node;
-    let hosted = |node: &NodeId| members.get(node).and_then(|member| member.hosting.get(module));
-    let source = hosted(from);
-    let target = hosted(to);
+    let source = members.get(from).and_then(|member| member.hosting.get(module));
+    let target = members.get(to).and_then(|member| member.hosting.get(module));
     let phase = match (assignment.source(), target.map(|hosted| hosted.state)) {
         _ if movement.split.is_some() => "splitting",
         (None, Some(Stage::Ready)) => "copying",
@@ -363,12 +369,11 @@ fn movement(
     };
     let CallsInside { calls, streams, closed } = source.and_then(|hosted| hosted.inside).unwrap_or_default();
     let error = target.and_then(|hosted| hosted.error.as_ref()).map(|error| format!(" ({error})")).unwrap_or_default();
-    let silent = |node: &NodeId| members.get(node).is_none_or(|member| !member.alive);
     let waits_for = match phase {
         _ if leadership.leader.is_none() => "most of the voters: nobody leads the placement log".to_owned(),
-        _ if silent(to) => format!("{to}, which does not answer"),
+        _ if !is_alive(members, to) => format!("{to}, which does not answer"),
         "activating" => format!("{to} to serve it{error}"),
-        _ if silent(from) => format!("{from}, which does not answer"),
+        _ if !is_alive(members, from) => format!("{from}, which does not answer"),
         "splitting" => format!("{to} to start the new shards, and to divide the state"),
         "starting" => format!("{to} to start it{error}"),
         "copying" => format!("{to} to take a copy of its state"),
@@ -400,11 +405,10 @@ fn module_state(
     members: &Members,
 ) -> &'static str {
     let Some(assignment) = assignment else { return "unplaced" };
-    let runs = |node| members.get(node).is_some_and(|it| it.alive && !has_replaced_owner(it, node, assignment));
     match &assignment.hosting {
         _ if hosts.iter().any(|host| host.state == "no-lease") => "degraded",
         Hosting::Exclusive { .. } if assignment.movement().is_some() => "moving",
-        Hosting::Exclusive { owner, .. } if !runs(&owner.node) => "degraded",
+        Hosting::Exclusive { owner, .. } if !is_running(&owner.node, assignment, members) => "degraded",
         _ if hosts.iter().any(|host| host.state == "restarting") => "degraded",
         Hosting::Exclusive { .. } if assignment.is_settled() => "serving",
         Hosting::Exclusive { .. } => "starting",
@@ -430,10 +434,7 @@ pub(crate) fn explanation(
     state: &State,
 ) -> ExplainResponse {
     let found = cluster.module(module.as_str()).cloned();
-    // An event of a batch names only the module of its shards.
-    let concerns =
-        |other: &ModuleName| other == module || other.module() == module.as_str() || other.as_str() == module.module();
-    let about = state.events.iter().filter(|event| event.module.as_ref().is_some_and(concerns));
+    let about = state.events.iter().filter(|event| concerns(event, module));
     let mut events: Vec<proto::Event> = about.rev().take(EVENTS).map(|it| event(it)).collect();
     events.reverse();
     let verdicts = explained.nodes.into_iter().map(|verdict| proto::NodeVerdict {
@@ -446,6 +447,13 @@ pub(crate) fn explanation(
         if found.shards.is_empty() { proto::ClusterModule { problems: explained.problems, ..found } } else { found }
     });
     ExplainResponse { module, rules: explained.rules, nodes: verdicts.collect(), events }
+}
+
+/// Returns whether an event is about a module or a shard.
+fn concerns(event: &Event, module: &ModuleName) -> bool {
+    let Some(other) = &event.module else { return false };
+    // An event of a batch names only the module of its shards.
+    other == module || other.module() == module.as_str() || other.as_str() == module.module()
 }
 
 /// Returns the phases of moves that have no entries in the log, by module.

@@ -20,8 +20,8 @@ impl Operators {
         expect: Version,
         MoveRequest { by, why, lose_state, .. }: MoveRequest,
     ) -> Result<Response<Changed>, Status> {
-        let problem = |problem| AdminError::CannotMove { module: module.clone(), node: node.to_string(), problem };
-        let to = self.target(&self.state(), module, node, lose_state).map_err(problem)?;
+        let to = self.target(&self.state(), module, node, lose_state);
+        let to = to.map_err(|problem| AdminError::cannot_move(module, node, problem))?;
         let reason = with_reason(format!("move {module} to {node} alone"), &why);
         let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
         let command = Command::Assignment { module: module.clone(), expect, change, why };

@@ -8,7 +8,7 @@ use outpost_proto::{
     id::{Incarnation, ModuleName},
 };
 
-use super::{AdminError, Operators, ended};
+use super::{AdminError, MoveError, Operators, ended};
 use crate::security::Operator;
 
 impl Operators {
@@ -21,8 +21,8 @@ impl Operators {
         let state = self.state();
         let (module, _) = self.shard(&state, &request.module)?;
         asker.may_change(&module)?;
-        let cannot = |problem: String| AdminError::CannotSplit { module: module.clone(), problem };
-        let registered = state.agreed_sharding(&module).map_err(cannot)?;
+        let registered = state.agreed_sharding(&module);
+        let registered = registered.map_err(|problem| AdminError::CannotSplit { module: module.clone(), problem })?;
         let count = match request.into {
             0 if module.is_shard() => 2,
             0 => registered.count.max(2),
@@ -31,28 +31,34 @@ impl Operators {
         let expect = state.assignments.get(&module).map_or(0, |assignment| assignment.version);
         let split = Split { module: module.clone(), expect, count };
         let index = self.propose(asker, request.by, Command::Split(split)).await?;
-        let is_over = |state: &Arc<State>| {
+        let mut states = self.view.log.state();
+        let over = states.wait_for(|state| {
             state.index >= index
                 && state.assignments.get(&module).and_then(Assignment::moving).is_none_or(|it| it.id != index)
-        };
-        let state = Arc::clone(&*self.view.log.state().wait_for(is_over).await.map_err(|_| ended())?);
+        });
+        let state = Arc::clone(&*over.await.map_err(|_| ended())?);
         if state.shards.is_split(module.as_str()) {
             return Ok(SplitResponse { shards: module.shards(count).map(String::from).collect() });
         }
         let mut later = state.events.iter().filter(|event| event.index > index && !event.is_notice());
-        let end = later.find(|event| event.module.as_ref() == Some(&module));
-        Err(cannot(end.map_or_else(
-            || "the split was given up; see `outpost events`".to_owned(),
-            |end| format!("the split was given up, and may be tried again: {}", end.text),
-        )))
+        let problem = match later.find(|event| event.module.as_ref() == Some(&module)) {
+            Some(end) => format!("the split was given up, and may be tried again: {}", end.text),
+            None => "the split was given up; see `outpost events`".to_owned(),
+        };
+        Err(AdminError::CannotSplit { module, problem })
     }
 }
 
 /// Returns the moves that bring all shards of a module to one node.
 ///
 /// # Errors
-/// A shard can't move now. The text is for people.
-pub(super) fn gather(state: &State, module: &ModuleName, to: &Incarnation, why: &str) -> Result<Vec<Command>, String> {
+/// A shard can't move now.
+pub(super) fn gather(
+    state: &State,
+    module: &ModuleName,
+    to: &Incarnation,
+    why: &str,
+) -> Result<Vec<Command>, MoveError> {
     let mut moves = Vec::new();
     for (shard, _) in state.shards.of(module.as_str()) {
         match state.assignments.get(shard) {
@@ -64,7 +70,7 @@ pub(super) fn gather(state: &State, module: &ModuleName, to: &Incarnation, why: 
                 let why = if moves.is_empty() { why.to_owned() } else { String::new() };
                 moves.push(Command::Assignment { module: shard.clone(), expect: it.version, change, why });
             }
-            _ => return Err(format!("{shard} is starting or moving; try again")),
+            _ => return Err(MoveError::ShardBusy(shard.clone())),
         }
     }
     Ok(moves)

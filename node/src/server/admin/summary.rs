@@ -33,9 +33,9 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
     hosts.sort_by_key(|host| (host.node.clone(), health(&host.state)));
     hosts.dedup_by(|a, b| a.node == b.node);
     let problems = shards.iter().flat_map(|shard| shard.problems.iter().map(|problem| (&*shard.name, problem)));
-    let losers = || shards.iter().filter_map(|shard| Some((&*shard.name, shard.lost.as_ref()?)));
-    let lost = losers().max_by_key(|(_, lost)| lost.at_ms).map(|(last, lost)| {
-        let text = match losers().count() {
+    let losses: Vec<_> = shards.iter().filter_map(|shard| Some((&*shard.name, shard.lost.as_ref()?))).collect();
+    let lost = losses.iter().max_by_key(|(_, lost)| lost.at_ms).map(|(last, lost)| {
+        let text = match losses.len() {
             1 => format!("in shard {last}: {}", lost.text),
             count => format!("in {count} shards, most recently in {last}: {}", lost.text),
         };

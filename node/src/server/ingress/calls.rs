@@ -176,8 +176,10 @@ impl Calls {
         let Some(reservation) = self.intake.as_ref().and_then(|intake| intake.reserve_head(size)) else {
             return Ok(None);
         };
-        let client = self.ask_policy(slot, path.path(), request).map_err(Status::from);
-        let client = client.inspect_err(|status| slot.service.refused_client(path.path(), status.code()))?;
+        let client = match self.ask_policy(slot, path.path(), request) {
+            Ok(client) => client,
+            Err(error) => return Err(self.refusal(slot, path.path(), error)),
+        };
         Ok(Some(PageCall {
             slot,
             path,
@@ -201,17 +203,18 @@ impl Calls {
             return Box::pin(ready(Ok(parcel)));
         }
         // A small message may take long to decompress.
-        let streams = streams.filter(|_| request.headers().get(ENCODING).is_none_or(|name| name == "identity"));
+        let is_compressed = request.headers().get(ENCODING).is_some_and(|name| name != "identity");
+        let streams = if is_compressed { None } else { streams };
         let admitted = match self.admit(&mut request, grpc_format) {
             Ok(admitted) => admitted,
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
         let callers = self.callers;
-        let finish = move |answer: CallAnswer| match answer {
+        let response = self.serve(admitted, request, streams, peer).map(move |answer| match answer {
             CallAnswer::Response(response) if callers == Callers::Clients => Ok(with_trailers(response)),
             answer => Ok(answer.into_response()),
-        };
-        self.serve(admitted, request, streams, peer).map(finish).boxed()
+        });
+        response.boxed()
     }
 
     /// Finds the service of a call, checks that the caller may call it now, and begins to receive the request. `format`
@@ -222,36 +225,44 @@ impl Calls {
         format: impl FnOnce(&mut Request<Body>) -> Result<Format, CallError>,
     ) -> Result<AdmittedCall, Status> {
         let slot = self.table.find(request.uri().path())?;
+        self.admit_to(slot, request, format).map_err(|error| self.refusal(slot, request.uri().path(), error))
+    }
+
+    /// Does the work of [`Calls::admit`] once the service is known.
+    fn admit_to(
+        &self,
+        slot: &Arc<Slot>,
+        request: &mut Request<Body>,
+        format: impl FnOnce(&mut Request<Body>) -> Result<Format, CallError>,
+    ) -> Result<AdmittedCall, CallError> {
         let is_client = self.callers == Callers::Clients;
         let method = slot.service.deliveries.of(request.uri().path());
-        let admit = || {
-            let client = if is_client { self.client(slot, method, request)? } else { None };
-            if self.refusing.is_given() && !slot.is_built_in() {
-                return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
-            }
+        let client = if is_client { self.client(slot, method, request)? } else { None };
+        if self.refusing.is_given() && !slot.is_built_in() {
+            return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
+        }
+        let upload = match &self.intake {
             // The services between nodes have limits of their own, and must work on a node that is full.
-            let Some(intake) = self.intake.as_ref().filter(|_| is_client || !slot.is_built_in()) else {
-                return Ok(AdmittedCall { slot: Arc::clone(slot), method, client, upload: Upload::Trusted });
-            };
-            let format = format(request)?;
-            Ok(AdmittedCall {
-                slot: Arc::clone(slot),
-                method,
-                client,
-                upload: intake.open(request, format, method.single_request)?,
-            })
+            Some(intake) if is_client || !slot.is_built_in() => {
+                let format = format(request)?;
+                intake.open(request, format, method.single_request)?
+            }
+            _ => Upload::Trusted,
         };
-        admit().map_err(|error| {
-            let lists_encodings = matches!(error, CallError::UnknownEncoding(_));
-            let mut status = Status::from(error);
-            if lists_encodings {
-                status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static(ENCODINGS));
-            }
-            if is_client {
-                slot.service.refused_client(request.uri().path(), status.code());
-            }
-            status
-        })
+        Ok(AdmittedCall { slot: Arc::clone(slot), method, client, upload })
+    }
+
+    /// Returns the status of a refused call. A client's call also counts in the metrics.
+    fn refusal(&self, slot: &Slot, path: &str, error: CallError) -> Status {
+        let lists_encodings = matches!(error, CallError::UnknownEncoding(_));
+        let mut status = Status::from(error);
+        if lists_encodings {
+            status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static(ENCODINGS));
+        }
+        if self.callers == Callers::Clients {
+            slot.service.refused_client(path, status.code());
+        }
+        status
     }
 
     /// Returns the requester of a client's call. The client is known by its name, by the address that a proxy tells, or by
@@ -276,7 +287,8 @@ impl Calls {
         streams: Option<&StreamExecutor>,
         Peer { cut, requester }: Peer,
     ) -> impl Future<Output = CallAnswer> + Send + use<> {
-        let in_flight = InFlight::new((!slot.is_built_in()).then(|| self.in_flight.token()), cut.clone());
+        let token = if slot.is_built_in() { None } else { Some(self.in_flight.token()) };
+        let in_flight = InFlight::new(token, cut.clone());
         let mut task = CallTask::Own;
         let (origin, (arrival, held)) = match self.callers {
             Callers::Nodes => (Origin::Node, Arrival::take(request.headers_mut())),
@@ -315,8 +327,10 @@ impl Calls {
             is_impatient: false,
         }
         .answer();
-        let cut_off = || CallAnswer::Response(Status::from(CallError::NodeStops { module }).into_http());
-        cut.unless_cut(Box::pin(served)).map(|answer| answer.unwrap_or_else(cut_off))
+        cut.unless_cut(Box::pin(served)).map(|answer| match answer {
+            Some(answer) => answer,
+            None => CallAnswer::Response(Status::from(CallError::NodeStops { module }).into_http()),
+        })
     }
 }
 

@@ -59,38 +59,57 @@ impl Candidates {
         self.0.extend(sample.iter().map(Arc::downgrade));
         let idle = sample.iter().filter_map(|activity| Some((activity.idle_since()?, activity)));
         let longest = idle.min_by_key(|(since, _)| *since).filter(|(since, _)| *since + IDLE <= Instant::now());
-        longest.inspect(|(_, activity)| activity.displaced.cancel()).is_some()
+        let Some((_, activity)) = longest else { return false };
+        activity.displaced.cancel();
+        true
     }
 }
 
-/// Serves at most `max_connections` connections, beside displaced ones, which end within a second. After `stopping`, returns once the last connection has ended.
+/// Decides whether a new connection is served.
+struct ConnectionLimiter<'a> {
+    connection: &'a Connection,
+    candidates: Candidates,
+    refusals: LogThrottle,
+    /// The number of the last admitted connection.
+    number: u32,
+}
+
+impl<'a> ConnectionLimiter<'a> {
+    fn new(connection: &'a Connection) -> Self {
+        Self { connection, candidates: Candidates::default(), refusals: LogThrottle::default(), number: 0 }
+    }
+
+    /// Serves a connection in a task of `open`, or closes it if the limit is reached.
+    fn admit(&mut self, open: &mut JoinSet<()>, stream: TcpStream) {
+        let connection = self.connection;
+        let most = connection.settings.max_connections;
+        // Only the calls of clients tell whether a connection is in use.
+        if open.len() < most || connection.front.has_clients() && self.candidates.displace() {
+            let activity = Activity::new(Arc::clone(&connection.front.answers), connection.passing.clone());
+            self.candidates.add(&activity, open.len());
+            self.number = self.number.wrapping_add(1);
+            open.spawn(connection.clone().serve(stream, self.number, activity).boxed());
+            return;
+        }
+        // The connection is closed, not left in the backlog, so that the client learns at once that it should go
+        // elsewhere.
+        drop(stream);
+        if self.refusals.may_log() {
+            tracing::warn!(max_connections = most, "closed a new connection: too many are open");
+        }
+    }
+}
+
+/// Serves at most `max_connections` connections, not counting displaced ones, which end within a second. After
+/// `stopping`, returns once the last connection has ended.
 pub(super) async fn accept(
     listener: TcpListener,
     connection: Connection,
     connections: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) {
-    let most = connection.settings.max_connections;
     let mut open = JoinSet::new();
-    let mut refusals = LogThrottle::default();
-    let mut candidates = Candidates::default();
-    let mut number = 0_u32;
-    let mut admit = |open: &mut JoinSet<()>, stream: TcpStream| {
-        // Only the calls of clients tell whether a connection is in use.
-        if open.len() < most || connection.front.has_clients() && candidates.displace() {
-            let activity = Activity::new(Arc::clone(&connection.front.answers), connection.passing.clone());
-            candidates.add(&activity, open.len());
-            number = number.wrapping_add(1);
-            open.spawn(connection.clone().serve(stream, number, activity).boxed());
-            return;
-        }
-        // The connection is closed, not left in the backlog, so that the client learns at once that it should go
-        // elsewhere.
-        drop(stream);
-        if refusals.may_log() {
-            tracing::warn!(max_connections = most, "closed a new connection: too many are open");
-        }
-    };
+    let mut limiter = ConnectionLimiter::new(&connection);
     let mut failures = 0;
     let mut reaping = pin!(connection.front.answers.reap());
     loop {
@@ -122,12 +141,12 @@ pub(super) async fn accept(
             },
         };
         failures = 0;
-        admit(&mut open, stream);
+        limiter.admit(&mut open, stream);
     }
     // A client in the queue may have sent a call already, and would not know whether it was executed.
     for accepted in net::close(listener) {
         match accepted {
-            Ok(stream) => admit(&mut open, stream),
+            Ok(stream) => limiter.admit(&mut open, stream),
             Err(error) if is_of_one_connection(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "can't accept who had connected before the stop");

@@ -111,7 +111,7 @@ struct RemoteClient {
 }
 
 impl Connection {
-    /// Serves the listener's connection with this `number`.
+    /// Serves a connection. `number` is the sequence number that the listener gave it.
     pub(super) async fn serve(self, stream: TcpStream, number: u32, activity: Arc<Activity>) {
         // A reply must not wait for the next one to fill a packet. This fails if the peer is gone.
         if stream.set_nodelay(true).is_err() {

@@ -73,7 +73,7 @@ impl Progress {
         if self.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        // The body holds the guard. Unlike `map_frame`, `map_err` keeps the size hint.
+        // `map_err` only ties the guard to the body. Unlike `map_frame`, it keeps the size hint.
         response.map(|body| {
             Body::new(body.map_err(move |status| {
                 let _held = &answered;
@@ -113,8 +113,9 @@ impl http_body::Body for WatchedBody {
 
 impl Drop for WatchedBody {
     fn drop(&mut self) {
-        if let (false, Some(body), Ok(runtime)) =
-            (self.shared.read.load(Ordering::Relaxed), self.body.take(), Handle::try_current())
+        if !self.shared.read.load(Ordering::Relaxed)
+            && let Some(body) = self.body.take()
+            && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(discard(body, Arc::clone(&self.shared)));
         }

@@ -15,7 +15,7 @@ use tower_http::cors::{CorsLayer, ExposeHeaders};
 
 use super::{
     calls::{Callers, Calls, Peer},
-    early_answer,
+    early_answer::{self, Progress},
     intake::Intake,
     json::{self, JsonIngress},
     mux_server::{self, LargeResponses},
@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     call::{
+        activity::Activity,
         ending::Signal,
         fast_path::serving::MuxExecution,
         memory::{MemoryLimit, Reservation},
@@ -289,27 +290,47 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
             self.streams.turn().skip();
         }
         let (mut request, progress) = early_answer::watch(request);
-        let connection = Arc::clone(&self.visitor.activity);
         let is_head = request.method() == Method::HEAD;
-        let finish = move |response: Response<Body>| {
-            progress.answer(match is_head {
-                true => without_body(response),
-                false => response.map(|body| Body::new(CountedBody::new(body, connection))),
-            })
-        };
+        let exchange = ClientExchange { progress, connection: Arc::clone(&self.visitor.activity), is_head };
         if let Some((door, site)) = self.site(&request) {
-            return Arc::clone(door).serve(site, request, self.visitor.clone()).map(finish).map(Ok).boxed();
+            return Arc::clone(door)
+                .serve(site, request, self.visitor.clone())
+                .map(|response| Ok(exchange.finish(response)))
+                .boxed();
         }
         request.extensions_mut().insert(self.info.clone());
-        self.answer(request).map_ok(finish).boxed()
+        self.answer(request).map_ok(|response| exchange.finish(response)).boxed()
+    }
+}
+
+/// The state of a client's request that is needed to finish its response.
+struct ClientExchange {
+    progress: Progress,
+    connection: Arc<Activity>,
+    is_head: bool,
+}
+
+impl ClientExchange {
+    /// Returns the response as it is sent to the client.
+    fn finish(self, response: Response<Body>) -> Response<Body> {
+        let response = if self.is_head {
+            without_body(response)
+        } else {
+            response.map(|body| Body::new(CountedBody::new(body, self.connection)))
+        };
+        self.progress.answer(response)
     }
 }
 
 impl<I> ConnectionService<I> {
     /// Finds the web module that a request is for.
     fn site(&self, request: &Request<Body>) -> Option<(&Arc<WebIngress>, usize)> {
-        let door = self.front.sites.as_ref().filter(|_| !content_type(request).starts_with(b"application/grpc"))?;
-        Some((door, door.find(request).filter(|_| !self.front.is_api(request.uri().path()))?))
+        let door = self.front.sites.as_ref()?;
+        if has_grpc_type(request) {
+            return None;
+        }
+        let site = door.find(request)?;
+        if self.front.is_api(request.uri().path()) { None } else { Some((door, site)) }
     }
 
     fn answer(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
@@ -328,15 +349,14 @@ impl<I> ConnectionService<I> {
                 let service = tower::service_fn(move |request| calls.call(request, None, peer.clone()));
                 (web, GrpcWebLayer::new()).layer(service).oneshot(request).boxed()
             }
-            (Kind::Web, None) | (Kind::Other, _) => {
-                match self.front.json.clone().filter(|_| !content_type(&request).starts_with(b"application/grpc")) {
-                    Some(json) if request.headers().contains_key(header::ORIGIN) => {
-                        json.serve_page(request, self.visitor.peer.clone()).boxed()
-                    }
-                    Some(json) => json.serve(request, self.visitor.peer.clone()).boxed(),
-                    None => Box::pin(ready(Ok(not_grpc()))),
+            (Kind::Web, None) | (Kind::Other, _) if has_grpc_type(&request) => Box::pin(ready(Ok(not_grpc()))),
+            (Kind::Web, None) | (Kind::Other, _) => match self.front.json.clone() {
+                Some(json) if request.headers().contains_key(header::ORIGIN) => {
+                    json.serve_page(request, self.visitor.peer.clone()).boxed()
                 }
-            }
+                Some(json) => json.serve(request, self.visitor.peer.clone()).boxed(),
+                None => Box::pin(ready(Ok(not_grpc()))),
+            },
         }
     }
 }
@@ -350,6 +370,11 @@ enum Kind {
 
 fn content_type(request: &Request<Body>) -> &[u8] {
     request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default()
+}
+
+/// Returns whether the content type is any variant of gRPC or gRPC-Web, supported or not.
+fn has_grpc_type(request: &Request<Body>) -> bool {
+    content_type(request).starts_with(b"application/grpc")
 }
 
 /// Returns whether a content type is that of gRPC with protobuf messages. Parameters may follow it.

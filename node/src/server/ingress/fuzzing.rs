@@ -70,6 +70,21 @@ fn request(data: &[u8]) -> Option<http::Request<&[u8]>> {
     head.body(data.get(end + 2..).unwrap_or_default()).ok()
 }
 
+/// Serves a request whose body comes in frames of `frame_size` bytes. Returns the response head, and the body if it is complete.
+async fn serve(
+    door: &JsonIngress,
+    calls: &Calls,
+    request: &http::Request<&[u8]>,
+    frame_size: usize,
+) -> (http::response::Parts, Option<Bytes>) {
+    let frames =
+        request.body().chunks(frame_size).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
+    let frames: Vec<_> = frames.collect();
+    let body = if frames.is_empty() { Body::empty() } else { Body::new(StreamBody::new(stream::iter(frames))) };
+    let (head, body) = door.serve(calls, request.clone().map(|_| body), Peer::default()).await.into_parts();
+    (head, body.collect().await.map(|whole| whole.to_bytes()).ok())
+}
+
 /// Serves a request twice: with its body in one frame, and in many. The answers must be the same, an answer that calls itself
 /// JSON must be JSON, and no memory may stay reserved.
 pub fn json_door(data: &[u8]) {
@@ -83,16 +98,8 @@ pub fn json_door(data: &[u8]) {
     });
     let (door, calls, runtime) = &*DOOR;
     let Some(request) = request(data) else { return };
-    let serve = async |frame_size: usize| {
-        let frames =
-            request.body().chunks(frame_size).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
-        let frames: Vec<_> = frames.collect();
-        let body = if frames.is_empty() { Body::empty() } else { Body::new(StreamBody::new(stream::iter(frames))) };
-        let (head, body) = door.serve(calls, request.clone().map(|_| body), Peer::default()).await.into_parts();
-        (head, body.collect().await.map(|whole| whole.to_bytes()).ok())
-    };
-    let (head, body) = runtime.block_on(serve(usize::MAX));
-    let (other_head, other_body) = runtime.block_on(serve(3));
+    let (head, body) = runtime.block_on(serve(door, calls, &request, usize::MAX));
+    let (other_head, other_body) = runtime.block_on(serve(door, calls, &request, 3));
     let has_deadline = ["connect-timeout-ms", "grpc-timeout"].iter().any(|name| request.headers().contains_key(*name));
     assert!(has_deadline || (head.status, &body) == (other_head.status, &other_body), "{body:?} is not {other_body:?}");
     let is_json = head.headers[header::CONTENT_TYPE] == "application/json"
@@ -112,13 +119,18 @@ fn read_by_rule(verb: &str, url: &Uri, data: &[u8]) -> Option<(&'static str, Vec
     Some((&rule.method.path, message))
 }
 
+/// Returns the message for a query, if the query is valid.
+fn read_query(query: &str) -> Option<Vec<u8>> {
+    let (_, message) = read_by_rule("GET", &format!("/v1/books/tags?{query}").parse().ok()?, b"")?;
+    Some(message)
+}
+
 /// Reads a query. If it is accepted, each parameter that begins with a field must have changed the message.
 pub fn json_query(data: &[u8]) {
-    let read = |query: &str| Some(read_by_rule("GET", &format!("/v1/books/tags?{query}").parse().ok()?, b"")?.1);
     let Some(query) = str::from_utf8(data).ok().filter(|query| query.len() < 2000 && !query.contains('#')) else {
         return;
     };
-    let Some(whole) = read(query) else { return };
+    let Some(whole) = read_query(query) else { return };
     let book = POOL.get_message_by_name("library.v1.Book").expect("the request");
     let pairs: Vec<&str> = query.split('&').collect();
     for (index, pair) in pairs.iter().enumerate() {
@@ -126,8 +138,8 @@ pub fn json_query(data: &[u8]) {
         let name = String::from_utf8_lossy(&name);
         let first = name.split(['.', '[']).next().unwrap_or_default();
         let is_field = book.get_field_by_name(first).or_else(|| book.get_field_by_json_name(first)).is_some();
-        let without =
-            read(&[&pairs[..index], &pairs[index + 1..]].concat().join("&")).expect("fewer parameters are valid too");
+        let without = read_query(&[&pairs[..index], &pairs[index + 1..]].concat().join("&"))
+            .expect("fewer parameters are valid too");
         assert_eq!(without != whole, is_field, "`{pair}`");
     }
 }

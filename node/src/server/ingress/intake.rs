@@ -59,7 +59,7 @@ pub(crate) struct Intake {
 }
 
 /// A function that appends the wire bytes of a message, or says why it has none. It may give up at the size that it is told.
-pub(super) type Translator = Box<dyn Fn(&[u8], usize, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
+pub(super) type Translator = Box<dyn Fn(&[u8], usize, &mut Vec<u8>) -> Result<(), CallError> + Send + Sync>;
 
 /// The form in which a body has its messages.
 pub(super) struct Format {
@@ -118,14 +118,18 @@ impl Intake {
     #[inline]
     pub(super) fn reserve(&self, body: &[u8]) -> Option<Reservation> {
         let mut reservation = self.memory.reservation(false);
-        (body.len() <= PREFIX + self.max_message && reservation.grow_to(CARRIED_SIZE + body.len()).is_ok())
-            .then_some(reservation)
+        if body.len() > PREFIX + self.max_message {
+            return None;
+        }
+        reservation.grow_to(CARRIED_SIZE + body.len()).ok()?;
+        Some(reservation)
     }
 
     /// Reserves the memory of a request that has only a head, of this size. Returns `None` as [`Intake::reserve`] does.
     pub(super) fn reserve_head(&self, size: usize) -> Option<Reservation> {
         let mut reservation = self.memory.reservation(false);
-        reservation.grow_to(CALL_SIZE + size).ok().map(|()| reservation)
+        reservation.grow_to(CALL_SIZE + size).ok()?;
+        Some(reservation)
     }
 
     /// Takes over the body of a request. `is_single` says that its method takes exactly one message.
@@ -373,7 +377,7 @@ impl Messages {
             Some(translate) => {
                 let translated = translate(message, PREFIX + self.max_message, &mut out);
                 self.reserve(out.len())?;
-                translated.map_err(CallError::BadRequest)?;
+                translated?;
                 out.shrink_to(PREFIX + message.len());
             }
         }

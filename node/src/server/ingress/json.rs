@@ -58,10 +58,13 @@ impl Codec {
             Self::Rule(api, rule) if rule.gives_bytes => {
                 let body = api.body_of(rule, message).map_err(CallError::BadResponse)?;
                 out.extend_from_slice(body.data);
-                let named = Some(body.content_type).filter(|name| !name.is_empty());
-                let named = named.map(|name| HeaderValue::from_bytes(name.as_bytes()));
-                let invalid = |_| CallError::BadResponse("its `content_type` can't be a header".to_owned());
-                return Ok(Some(named.transpose().map_err(invalid)?.unwrap_or(response::BYTES)));
+                if body.content_type.is_empty() {
+                    return Ok(Some(response::BYTES));
+                }
+                return match HeaderValue::from_bytes(body.content_type.as_bytes()) {
+                    Ok(content_type) => Ok(Some(content_type)),
+                    Err(_) => Err(CallError::BadResponse("its `content_type` can't be a header".to_owned())),
+                };
             }
             Self::Rule(api, rule) => {
                 api.write(&rule.method, rule.response_field, message, out).map_err(CallError::BadResponse)?

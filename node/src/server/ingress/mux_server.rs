@@ -282,8 +282,11 @@ async fn serve(
                     let id = call.id;
                     last = last.max(id);
                     // A larger message takes long in any method, and other threads can share that work.
-                    let quickness = front.quickness(&call.path).filter(|_| Lane::of(call.body.len()) == Lane::Small);
-                    running.begin(id, quickness.cloned(), run(call, Arc::clone(&front), to.clone()));
+                    let quickness = match Lane::of(call.body.len()) {
+                        Lane::Small => front.quickness(&call.path).cloned(),
+                        Lane::Bulk => None,
+                    };
+                    running.begin(id, quickness, run(call, Arc::clone(&front), to.clone()));
                 }
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => running.cancel(id),
                 // The frame is of a later version.
@@ -347,8 +350,7 @@ fn run_long(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'sta
 /// Keeps an answer that is too large for the shared stream, and sends the parcel's token.
 fn keep<'a>(id: u64, answer: Box<http::Response<Body>>, front: &'a Front, to: &'a AnswerQueue) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let tell = |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }));
-        front.parcels().keep(*answer, tell).await;
+        front.parcels().keep(*answer, |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }))).await;
     })
 }
 

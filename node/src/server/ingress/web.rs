@@ -54,8 +54,9 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(module: &ModuleName, mount: Mount) -> Self {
         let service = web::service(module.as_str());
-        let path = |exchange: Exchange| exchange.path(&service).parse().expect("a module's name fits into a path");
-        Self { mount, methods: Exchange::ALL.map(path) }
+        let methods =
+            Exchange::ALL.map(|exchange| exchange.path(&service).parse().expect("a module's name fits into a path"));
+        Self { mount, methods }
     }
 }
 
@@ -183,7 +184,11 @@ impl WebIngress {
         };
         head.status = status;
         web::unescape(&mut head.headers);
-        if let Some(tunnel) = tunnel.filter(|_| status == StatusCode::SWITCHING_PROTOCOLS) {
+        // A socket that the module has not accepted gives back its seat here, since the response may need one.
+        if status != StatusCode::SWITCHING_PROTOCOLS {
+            tunnel = None;
+        }
+        if let Some(tunnel) = tunnel {
             return Ok(tunnel.open(head, body, &self.sockets));
         }
         self.page(Response::from_parts(head, body), &verb, remote)
@@ -207,14 +212,19 @@ impl WebIngress {
 
 /// Makes a message of each part of a body, of `most` bytes at most. The trailers of a request are dropped.
 fn framed(body: Body, most: usize) -> Body {
-    let message = |part: &[u8]| {
-        let mut message = BytesMut::with_capacity(PREFIX + part.len());
-        put_prefix(part.len(), &mut message);
-        message.extend_from_slice(part);
-        Ok::<_, Status>(Frame::data(message.freeze()))
-    };
-    let messages = move |data: Bytes| stream::iter(data.chunks(most).map(message).collect::<Vec<_>>());
-    Body::new(StreamBody::new(body.into_data_stream().map_ok(messages).try_flatten().fuse()))
+    let messages = body.into_data_stream().map_ok(move |data| {
+        let frames: Vec<Result<_, Status>> = data.chunks(most).map(|part| Ok(message_frame(part))).collect();
+        stream::iter(frames)
+    });
+    Body::new(StreamBody::new(messages.try_flatten().fuse()))
+}
+
+/// Returns a frame with one gRPC message.
+fn message_frame(part: &[u8]) -> Frame<Bytes> {
+    let mut message = BytesMut::with_capacity(PREFIX + part.len());
+    put_prefix(part.len(), &mut message);
+    message.extend_from_slice(part);
+    Frame::data(message.freeze())
 }
 
 /// The body of a web module's response, as its client gets it.

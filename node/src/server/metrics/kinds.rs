@@ -13,11 +13,11 @@ pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
             .map(|(state, count)| ([("module", module.as_str()), ("state", state)], count as u64))
     });
     page.gauge(Description("external_servers", "Servers of an external module, as this node reaches them."), servers)?;
-    let pools = || me.pools.iter().map(|(module, load)| ([("module", module.as_str())], load));
+    let pools = me.pools.iter().map(|(module, load)| ([("module", module.as_str())], load));
     page.gauge(
         Description("pool_hosts_wanted", "Hosts that a pool wants."),
-        pools().map(|(labels, load)| (labels, u64::from(load.wanted))),
+        pools.clone().map(|(labels, load)| (labels, u64::from(load.wanted))),
     )?;
     let about = Description("pool_demand", "Calls of a pool that began at this node, and run or wait.");
-    page.gauge(about, pools().map(|(labels, load)| (labels, f64::from(load.demand) / 100.0)))
+    page.gauge(about, pools.map(|(labels, load)| (labels, f64::from(load.demand) / 100.0)))
 }

@@ -64,7 +64,7 @@ pub(super) fn durations(page: &mut String, facts: &Facts, is_openmetrics: bool) 
                 count += own;
                 let bound = BOUNDS_US.get(bucket).map_or("+Inf".to_owned(), |us| format!("{:?}", *us as f64 / 1e6));
                 write!(page, "{DURATION}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
-                if let Some(Exemplar { trace, took, at }) = exemplars.get(&bucket).filter(|_| is_openmetrics) {
+                if is_openmetrics && let Some(Exemplar { trace, took, at }) = exemplars.get(&bucket) {
                     write!(page, " # {{trace_id=\"{trace}\"}} {} {}", took.as_secs_f64(), super::seconds(*at))?;
                 }
                 page.push('\n');

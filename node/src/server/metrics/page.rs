@@ -50,6 +50,11 @@ impl Page<'_> {
         self.family(&about, None, MetricType::Gauge, values, |mut encoder, value| encoder.encode_gauge(&value))
     }
 
+    /// Writes a gauge without labels that is 1 or 0.
+    pub(crate) fn flag(&mut self, about: Description, is_set: bool) -> fmt::Result {
+        self.gauge(about, [([], u64::from(is_set))])
+    }
+
     /// Writes a gauge in seconds or bytes. The name gets the unit as its suffix.
     pub(crate) fn gauge_in<'v, const N: usize, V: EncodeGaugeValue>(
         &mut self,
@@ -107,6 +112,9 @@ impl Page<'_> {
             return Ok(());
         }
         let mut family = self.0.encode_descriptor(name, help, unit, kind)?;
-        values.try_for_each(|(labels, value)| encode(family.encode_family(&labels)?, value))
+        for (labels, value) in values {
+            encode(family.encode_family(&labels)?, value)?;
+        }
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ pub(super) fn write(page: &mut Page<'_>, store: &NodeStore) -> fmt::Result {
     let figures = &store.database.figures;
     let condition = store.condition().borrow().clone();
     let is_up = condition.id.is_some() && condition.outage.is_none();
-    page.gauge(Description("store_up", "Whether the node's store answers."), [([], u64::from(is_up))])?;
+    page.flag(Description("store_up", "Whether the node's store answers."), is_up)?;
     let about =
         Description("store_request_duration", "The time of a batch of commits or of loads, from the node and back.");
     page.durations(about, [([("kind", "commit")], &figures.commits), ([("kind", "load")], &figures.loads)])?;

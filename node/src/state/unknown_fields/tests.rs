@@ -112,7 +112,7 @@ enum Plan<T> {
 }
 
 /// Returns the text that the store gets back for a profile.
-fn rewritten(text: &str) -> Result<String, String> {
+fn rewritten(text: &str) -> Result<String, StateError> {
     let Decoded { state, unknown } = decode_whole::<Profile>(&schema::of::<Profile>(), text.as_bytes())?;
     let encoded = json::encode(&state)?;
     let merged = unknown.map_or(Ok(encoded.clone()), |unknown| unknown.merge(Format::Json, &encoded))?;
@@ -135,7 +135,7 @@ fn stored_field_that_cannot_be_kept_is_refused() {
         (r#"{"plan": {"kind": "Paid", "count": 1, "added": 2}}"#, "`plan.added`"),
         (r#"{"limits": {"count": 0, "added": 2}}"#, "`limits.added`"),
     ] {
-        let error = rewritten(text).unwrap_err();
+        let error = rewritten(text).unwrap_err().to_string();
         assert!(error.contains(field), "{error}");
     }
 }
@@ -155,15 +155,15 @@ fn sample_shows_a_new_field_in_an_opaque_value() {
         #[serde(flatten)]
         inner: T,
     }
-    fn check<T: Serialize + DeserializeOwned>(format: Format, sample: &impl Serialize) -> Result<(), String> {
+    fn check<T: Serialize + DeserializeOwned>(format: Format, sample: &impl Serialize) -> Result<(), StateError> {
         let sample = format.encode(sample).unwrap();
         check_sample(&schema::of::<T>(), format, &sample, &format.decode::<T>(&sample).unwrap())
     }
     for format in FORMATS {
         let plans = [Plan::Paid(Old::default())].map(Some).into_iter().collect::<Vec<_>>();
         check::<Vec<Option<Plan<Old>>>>(format, &plans).unwrap();
-        assert!(check::<Vec<Option<Plan<New>>>>(format, &plans).unwrap_err().ends_with("`state[].added`"));
-        assert!(check::<Flat<New>>(format, &Old::default()).unwrap_err().ends_with("`state.added`"));
+        assert!(check::<Vec<Option<Plan<New>>>>(format, &plans).unwrap_err().to_string().ends_with("`state[].added`"));
+        assert!(check::<Flat<New>>(format, &Old::default()).unwrap_err().to_string().ends_with("`state.added`"));
         check::<New>(format, &Old::default()).unwrap();
     }
 }

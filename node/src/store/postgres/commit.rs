@@ -1,6 +1,6 @@
 //! Sends a batch to the function `outpost_commit_2`, as one array for each column.
 
-use std::{borrow::Cow, sync::LazyLock};
+use std::sync::LazyLock;
 
 use outpost_proto::shard::AsKey as _;
 use tokio_postgres::{
@@ -10,6 +10,7 @@ use tokio_postgres::{
 
 use crate::store::{
     batch::{Batch, Change, Committed},
+    engine::sql_time,
     entry::{Entry, EntryId},
 };
 
@@ -49,8 +50,9 @@ struct Edit<'a> {
     tenure: usize,
     change: Option<usize>,
     id: &'a EntryId,
-    attempts: Option<&'a [u8]>,
-    due_ms: i64,
+    attempts: Option<Vec<u8>>,
+    /// See [`Report::due_column`](crate::store::entry::Report::due_column).
+    due: i64,
 }
 
 /// SQL counts from 1.
@@ -59,10 +61,10 @@ fn place(index: usize) -> i64 {
 }
 
 pub(super) async fn run(client: &Client, batch: &Batch) -> Result<Option<Committed>, Error> {
-    let Batch { writer, least, position, now_ms, tenures, .. } = batch;
+    let Batch { writer, least, position, now, tenures, .. } = batch;
     let mut arguments = Arguments::default();
     arguments.add(Type::TEXT, writer);
-    for number in [least.generation, least.batch, position.generation, position.batch, *now_ms] {
+    for number in [least.generation, least.batch, position.generation, position.batch, sql_time(*now)] {
         arguments.add(Type::INT8, number);
     }
     let of_tenures: Vec<_> = tenures.iter().map(AsRef::as_ref).collect();
@@ -88,14 +90,13 @@ fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { tenures, changes, .. }
     arguments.column(Type::INT8_ARRAY, changes, |(tenure, _)| place(*tenure));
     arguments.column(Type::TEXT_ARRAY, changes, |(tenure, _)| tenures[*tenure].shard.module());
     let changes: Vec<&'a Change> = changes.iter().map(|(_, change)| &**change).collect();
-    let state = |it: &&'a Change| -> Option<Cow<'a, str>> { Some(String::from_utf8_lossy(&it.row.as_ref()?.state)) };
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
     arguments.column(Type::INT8_ARRAY, &changes, |it| Some(it.row.as_ref()?.version));
-    arguments.column(Type::TEXT_ARRAY, &changes, state);
+    arguments.column(Type::TEXT_ARRAY, &changes, |it| Some(String::from_utf8_lossy(&it.row.as_ref()?.state)));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
-    arguments.column(Type::INT8_ARRAY, &changes, |it| it.due_ms);
+    arguments.column(Type::INT8_ARRAY, &changes, |it| it.due.map(sql_time));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.answer.as_ref()?.call[..]));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.answer.as_ref()?.response.as_ref());
 }
@@ -107,7 +108,7 @@ fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
     }
     arguments.column(Type::INT8_ARRAY, &sent, |(change, _)| place(*change));
     arguments.ids(&sent, |(_, entry)| &entry.id);
-    arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| entry.at_ms);
+    arguments.column(Type::INT8_ARRAY, &sent, |(_, entry)| sql_time(entry.sent_at));
     arguments.column(Type::BYTEA_ARRAY, &sent, |(_, entry)| &entry.request[..]);
     arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.trace);
     arguments.column(Type::TEXT_ARRAY, &sent, |(_, entry)| &entry.id.method);
@@ -117,18 +118,19 @@ fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
 fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
     let mut edits = Vec::new();
     for (index, (tenure, change)) in batch.changes.iter().enumerate() {
-        let taken = |id| Edit { tenure: *tenure, change: Some(index), id, attempts: None, due_ms: 0 };
-        edits.extend(change.taken.as_ref().map(taken));
+        if let Some(id) = &change.taken {
+            edits.push(Edit { tenure: *tenure, change: Some(index), id, attempts: None, due: 0 });
+        }
     }
     for (tenure, reports) in &batch.reports {
         for report in reports.iter() {
-            let attempts = report.attempts.as_deref();
-            edits.push(Edit { tenure: *tenure, change: None, id: &report.id, attempts, due_ms: report.due_ms });
+            let attempts = report.attempts_column();
+            edits.push(Edit { tenure: *tenure, change: None, id: &report.id, attempts, due: report.due_column() });
         }
     }
     arguments.column(Type::INT8_ARRAY, &edits, |edit| place(edit.tenure));
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(place));
     arguments.ids(&edits, |edit| edit.id);
-    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts);
-    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due_ms);
+    arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts.clone());
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.due);
 }

@@ -1,9 +1,10 @@
 //! Reads the URL of a PostgreSQL server, and connects to the server.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use outpost_proto::text::with_causes;
 use percent_encoding::percent_decode_str;
+use tokio::task::JoinError;
 use tokio_postgres::{
     Client, Config, Connection, Socket,
     config::{Host, SslMode, TargetSessionAttrs},
@@ -11,9 +12,12 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_rustls::rustls::{
-    ClientConfig, RootCertStore,
+    self, ClientConfig, RootCertStore,
     crypto::aws_lc_rs,
-    pki_types::{CertificateDer, pem::PemObject as _},
+    pki_types::{
+        CertificateDer,
+        pem::{self, PemObject as _},
+    },
 };
 
 use crate::{config::StoreSettings, machine::disk};
@@ -22,6 +26,63 @@ type TlsStream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 
 /// The silence after which the kernel checks that the server is still there.
 const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// An invalid PostgreSQL URL. No message contains the password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("write `@` and `?` in a name or a password as `%40` and `%3F`")]
+    UnescapedCredentials,
+    /// Leaves out the name of the option. It may be the end of a password with `&`.
+    #[error("it has an unknown option; check their names, and write `&` in a value as `%26`")]
+    UnknownOption,
+    #[error("{}", with_causes(.0))]
+    Syntax(tokio_postgres::Error),
+    #[error("its options must begin with `?`")]
+    OptionsInPath,
+    #[error("it must name a user and a host; write `postgres://USER@HOST/DATABASE`")]
+    MissingUserOrHost,
+    #[error("`sslmode={0}` is not supported; write `verify-full` or `disable`")]
+    UnsupportedSslMode(String),
+}
+
+impl From<tokio_postgres::Error> for UrlError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        if with_causes(&error).contains("unknown option") { Self::UnknownOption } else { Self::Syntax(error) }
+    }
+}
+
+/// A failure to connect to the server.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("can't read {} (`store.password_file`): {error}", file.display())]
+    PasswordFile { file: PathBuf, error: io::Error },
+    #[error("can't read {} (`sslrootcert`): {error}", file.display())]
+    RootCertificates { file: PathBuf, error: pem::Error },
+    #[error(transparent)]
+    TlsConfig(#[from] rustls::Error),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    #[error("{}; name its authority with `sslrootcert=FILE` in `store.url`", with_causes(.0))]
+    UntrustedCertificate(tokio_postgres::Error),
+    #[error("{}; `sslmode=disable` in `store.url` allows that", with_causes(.0))]
+    TlsUnsupported(tokio_postgres::Error),
+    #[error("{}", with_causes(.0))]
+    Driver(tokio_postgres::Error),
+}
+
+impl From<tokio_postgres::Error> for ConnectError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        // The driver does not expose the kind of an error, so this matches on its message.
+        let message = with_causes(&error);
+        if message.contains("certificate") {
+            Self::UntrustedCertificate(error)
+        } else if message.contains("does not support TLS") {
+            Self::TlsUnsupported(error)
+        } else {
+            Self::Driver(error)
+        }
+    }
+}
 
 /// All that a node needs to connect to its server.
 #[derive(Debug, Clone)]
@@ -34,35 +95,32 @@ pub(in crate::store) struct Server {
 
 impl Server {
     /// Reads a URL in the form of libpq. With TLS, the server's certificate and its name are always checked.
-    ///
-    /// # Errors
-    /// A text for people, without the password.
-    pub(in crate::store) fn new(settings: &StoreSettings) -> Result<Self, String> {
+    pub(in crate::store) fn new(settings: &StoreSettings) -> Result<Self, UrlError> {
         let url = settings.url.expose();
         let (start, query) = url.split_once('?').unwrap_or((url, ""));
         // The rest of such a password would be taken for a host or an option, which errors show.
         if start.matches('@').count() > 1 || query.contains('@') {
-            return Err("write `@` and `?` in a name or a password as `%40` and `%3F`".to_owned());
+            return Err(UrlError::UnescapedCredentials);
         }
         // The driver knows neither `sslrootcert` nor most values of `sslmode`.
         let (own, others): (Vec<&str>, Vec<&str>) =
             query.split('&').partition(|pair| pair.starts_with("sslmode=") || pair.starts_with("sslrootcert="));
-        let own = |start: &str| own.iter().find_map(|pair| pair.strip_prefix(start));
-        let mut config: Config =
-            format!("{start}?{}", others.join("&")).parse().map_err(|error| parse_problem(&error))?;
+        let ssl_mode = own.iter().find_map(|pair| pair.strip_prefix("sslmode="));
+        let root_certificate = own.iter().find_map(|pair| pair.strip_prefix("sslrootcert="));
+        let mut config: Config = format!("{start}?{}", others.join("&")).parse()?;
         if config.get_dbname().is_some_and(|name| name.contains('=')) {
-            return Err("its options must begin with `?`".to_owned());
+            return Err(UrlError::OptionsInPath);
         }
         if config.get_hosts().is_empty() || config.get_user().is_none() {
-            return Err("it must name a user and a host; write `postgres://USER@HOST/DATABASE`".to_owned());
+            return Err(UrlError::MissingUserOrHost);
         }
-        let authorities = own("sslrootcert=").map(|path| percent_decode_str(path).decode_utf8_lossy().into_owned());
+        let authorities = root_certificate.map(|path| percent_decode_str(path).decode_utf8_lossy().into_owned());
         let is_local = config.get_hosts().iter().all(is_local) && authorities.is_none();
-        config.ssl_mode(match own("sslmode=") {
+        config.ssl_mode(match ssl_mode {
             None if is_local => SslMode::Disable,
             Some("disable") => SslMode::Disable,
             None | Some("require" | "verify-full") => SslMode::Require,
-            Some(other) => return Err(format!("`sslmode={other}` is not supported; write `verify-full` or `disable`")),
+            Some(other) => return Err(UrlError::UnsupportedSslMode(other.to_owned())),
         });
         // Of several hosts, only the primary will do.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite).keepalives_idle(KEEPALIVE);
@@ -88,51 +146,34 @@ impl Server {
     }
 
     /// Connects to the server. Reads the files anew, so that a new password needs no restart.
-    pub(super) async fn connect(&self) -> Result<(Client, Connection<Socket, TlsStream>), String> {
+    pub(super) async fn connect(&self) -> Result<(Client, Connection<Socket, TlsStream>), ConnectError> {
         let server = self.clone();
-        let (config, tls) = disk::blocking(move || server.with_files()).await.map_err(|error| error.to_string())??;
-        config.connect(MakeRustlsConnect::new(tls)).await.map_err(|error| match with_causes(&error) {
-            text if text.contains("certificate") => {
-                format!("{text}; name its authority with `sslrootcert=FILE` in `store.url`")
-            }
-            text if text.contains("does not support TLS") => {
-                format!("{text}; `sslmode=disable` in `store.url` allows that")
-            }
-            text => text,
-        })
+        let (config, tls) = disk::blocking(move || server.with_files()).await??;
+        Ok(config.connect(MakeRustlsConnect::new(tls)).await?)
     }
 
-    fn with_files(self) -> Result<(Config, ClientConfig), String> {
+    fn with_files(self) -> Result<(Config, ClientConfig), ConnectError> {
         let Self { mut config, authorities, password_file } = self;
         if let Some(file) = password_file {
-            let unreadable = |error| format!("can't read {} (`store.password_file`): {error}", file.display());
-            config.password(std::fs::read_to_string(&file).map_err(unreadable)?.trim_end_matches(['\r', '\n']));
+            let password =
+                std::fs::read_to_string(&file).map_err(|error| ConnectError::PasswordFile { file, error })?;
+            config.password(password.trim_end_matches(['\r', '\n']));
         }
         let mut roots = RootCertStore::empty();
-        match authorities {
-            _ if config.get_ssl_mode() == SslMode::Disable => {}
-            None => drop(roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs)),
-            Some(file) => {
-                let unreadable = |error| format!("can't read {} (`sslrootcert`): {error}", file.display());
-                let certificates =
-                    CertificateDer::pem_file_iter(&file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-                roots.add_parsable_certificates(certificates.map_err(unreadable)?);
-            }
+        if config.get_ssl_mode() != SslMode::Disable {
+            roots.add_parsable_certificates(root_certificates(authorities)?);
         }
         let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-        let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+        let tls = tls.with_safe_default_protocol_versions()?;
         Ok((config, tls.with_root_certificates(roots).with_no_client_auth()))
     }
 }
 
-/// Leaves out the name of an unknown option. It may be the end of a password with `&`.
-fn parse_problem(error: &tokio_postgres::Error) -> String {
-    match with_causes(error) {
-        text if text.contains("unknown option") => {
-            "it has an unknown option; check their names, and write `&` in a value as `%26`".to_owned()
-        }
-        text => text,
-    }
+/// Reads the certificates in a PEM file, or the system's root certificates if there is no file.
+fn root_certificates(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
+    let Some(file) = file else { return Ok(rustls_native_certs::load_native_certs().certs) };
+    let certificates = CertificateDer::pem_file_iter(&file).and_then(Iterator::collect);
+    certificates.map_err(|error| ConnectError::RootCertificates { file, error })
 }
 
 fn is_local(host: &Host) -> bool {
@@ -147,7 +188,7 @@ mod tests {
     use super::*;
     use crate::Secret;
 
-    fn server(url: &str) -> Result<Server, String> {
+    fn server(url: &str) -> Result<Server, UrlError> {
         Server::new(&StoreSettings { url: Secret::new(url), ..StoreSettings::default() })
     }
 
@@ -162,7 +203,12 @@ mod tests {
         ] {
             assert_eq!(server(url).unwrap().config.get_ssl_mode(), mode, "{url}");
         }
-        assert!(server("postgres://shop@db/shop?sslmode=prefer").unwrap_err().contains("`verify-full` or `disable`"));
+        assert!(
+            server("postgres://shop@db/shop?sslmode=prefer")
+                .unwrap_err()
+                .to_string()
+                .contains("`verify-full` or `disable`")
+        );
     }
 
     #[test]
@@ -177,7 +223,7 @@ mod tests {
             "postgres://shop@a/shop&password=sesame",
             "postgres://shop@a/shop?password=open&sesame=x",
         ] {
-            assert!(!server(url).unwrap_err().contains("sesame"), "{url}");
+            assert!(!server(url).unwrap_err().to_string().contains("sesame"), "{url}");
         }
     }
 }

@@ -126,7 +126,7 @@ impl Lane {
 
 impl Session {
     async fn open(server: &Server) -> Result<Self, StoreError> {
-        let (client, mut connection) = server.connect().await.map_err(StoreError::Away)?;
+        let (client, mut connection) = server.connect().await.map_err(|error| StoreError::Away(error.to_string()))?;
         let is_unreplicated = Arc::new(AtomicBool::new(false));
         let warned = Arc::clone(&is_unreplicated);
         // The connection passes a warning on before it passes the result that follows.
@@ -148,7 +148,7 @@ impl Turn<'_> {
         self.is_new
     }
 
-    /// Waits for the response to a statement, for up to `store.timeout`.
+    /// Runs a statement for up to `store.timeout`, and ends the turn.
     pub(super) async fn run<T>(
         self,
         statement: impl AsyncFnOnce(&Client) -> Result<T, tokio_postgres::Error>,

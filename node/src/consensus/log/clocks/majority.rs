@@ -26,6 +26,12 @@ impl Reading {
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         self.origin.abs_diff(other.origin) <= TOLERANCE_MS
     }
+
+    /// Returns how many of the clocks agree with this one, and how many of those are trusted.
+    fn support(&self, clocks: &[&Self]) -> (usize, usize) {
+        let agreeing = clocks.iter().filter(|other| other.agrees_with(self));
+        (agreeing.clone().count(), agreeing.filter(|other| other.is_trusted).count())
+    }
 }
 
 /// The verdict on this node's clock.
@@ -37,18 +43,15 @@ pub(super) struct Finding {
 }
 
 pub(super) fn judge(own: &Reading, others: &[Reading]) -> Finding {
-    let support = |clock: &Reading| {
-        let agreeing = others.iter().chain([own]).filter(|other| other.agrees_with(clock));
-        (agreeing.clone().count(), agreeing.filter(|other| other.is_trusted).count())
-    };
-    let rival = others.iter().filter(|other| !other.agrees_with(own)).max_by_key(|other| support(other));
-    let Some(rival) = rival.filter(|rival| support(rival) >= support(own)) else {
+    let all: Vec<&Reading> = others.iter().chain([own]).collect();
+    let rival = others.iter().filter(|other| !other.agrees_with(own)).max_by_key(|other| other.support(&all));
+    let Some(rival) = rival.filter(|rival| rival.support(&all) >= own.support(&all)) else {
         return Finding { verdict: ClockVerdict { origin: own.origin, is_trusted: true }, problem: None };
     };
     let seconds = own.origin.abs_diff(rival.origin).saturating_add(500) / 1000;
     let difference = humantime::format_duration(Duration::from_secs(seconds));
     let side = if own.origin > rival.origin { "ahead of" } else { "behind" };
-    let is_tie = support(rival) == support(own);
+    let is_tie = rival.support(&all) == own.support(&all);
     let remedy = if is_tie { "no majority says which is right: set both clocks" } else { "set its clock" };
     let problem =
         format!("the clock is {difference} {side} that of {}, so the node fires no reminders; {remedy}", rival.node);

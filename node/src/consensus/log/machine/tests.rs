@@ -86,5 +86,5 @@ fn a_snapshot_with_another_digest_is_refused() {
     let mut snapshot = Image::default().encode().unwrap();
     assert!(Image::decode(&snapshot).is_ok());
     *snapshot.last_mut().unwrap() = b' ';
-    assert_eq!(Image::decode(&snapshot).unwrap_err(), "the snapshot's digest does not match");
+    assert_eq!(Image::decode(&snapshot).unwrap_err().to_string(), "the snapshot's digest does not match");
 }

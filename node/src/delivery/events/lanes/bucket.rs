@@ -6,13 +6,12 @@ use std::{
     time::Duration,
 };
 
+use outpost_proto::id::Timestamp;
+
 use super::Tick;
 use crate::{
     delivery::attempts,
-    store::{
-        entry::{DEAD_LETTER, Entry},
-        outbox::EntryPage,
-    },
+    store::{entry::Entry, outbox::EntryPage},
 };
 
 /// The bytes of new entries that an inbox takes. Each change of a bucket looks at all of them.
@@ -29,13 +28,13 @@ pub(super) struct Bucket {
     /// The time since which the inbox has waited for its turn.
     since: Tick,
     /// The streams that have a batch, each with the time of its first entry.
-    running: BTreeMap<Stream, u64>,
+    running: BTreeMap<Stream, Timestamp>,
     /// The streams that need a scan after their batch, since the store has more of them.
     unfinished: BTreeSet<Stream>,
     scan: Option<Scan>,
     next_scan: Option<Tick>,
-    /// The time of the oldest entry that waits for the next scan, in milliseconds since 1970.
-    stored_ms: Option<u64>,
+    /// The time of the oldest entry that waits for the next scan.
+    oldest_stored: Option<Timestamp>,
     pub(super) dead_letters: u64,
     /// Whether the last batch has failed.
     pub(super) is_troubled: bool,
@@ -51,8 +50,8 @@ struct Scan {
     /// `None` while a page is being read.
     next_page: Option<Tick>,
     dead_letters: u64,
-    /// The value that [`Bucket::stored_ms`] had when the scan began.
-    oldest_ms: Option<u64>,
+    /// The value that [`Bucket::oldest_stored`] had when the scan began.
+    oldest: Option<Timestamp>,
 }
 
 /// The start of a page, and the state of its bucket when the read began.
@@ -109,15 +108,14 @@ impl Bucket {
     }
 
     /// Returns the time of the oldest entry that is not behind a dead letter.
-    pub(super) fn oldest_ms(&self) -> Option<u64> {
-        let in_memory =
-            self.inbox.iter().map(|entry| entry.at_ms.cast_unsigned()).chain(self.running.values().copied());
-        in_memory.chain(self.stored_ms).chain(self.scan.as_ref().and_then(|scan| scan.oldest_ms)).min()
+    pub(super) fn oldest(&self) -> Option<Timestamp> {
+        let in_memory = self.inbox.iter().map(|entry| entry.sent_at).chain(self.running.values().copied());
+        in_memory.chain(self.oldest_stored).chain(self.scan.as_ref().and_then(|scan| scan.oldest)).min()
     }
 
-    pub(super) fn scan_at(&mut self, at: Tick, oldest_ms: Option<u64>) {
+    pub(super) fn scan_at(&mut self, at: Tick, oldest: Option<Timestamp>) {
         self.next_scan = least(self.next_scan, Some(at));
-        self.stored_ms = least(self.stored_ms, oldest_ms);
+        self.oldest_stored = least(self.oldest_stored, oldest);
     }
 
     /// Leaves all entries to the store, since somebody else may have changed them.
@@ -147,7 +145,7 @@ impl Bucket {
         if self.running.contains_key(&entry.id.stream) {
             self.unfinished.insert(entry.id.stream.clone());
         } else {
-            self.scan_at(now, Some(entry.at_ms.cast_unsigned()));
+            self.scan_at(now, Some(entry.sent_at));
         }
     }
 
@@ -155,7 +153,7 @@ impl Bucket {
     pub(super) fn begin_batch(&mut self, now: Tick) -> Option<Vec<Arc<Entry>>> {
         let first = Arc::clone(self.first_ready()?);
         let entries = self.inbox.extract_if(.., |entry| entry.id.stream == first.id.stream).collect();
-        self.running.insert(first.id.stream.clone(), first.at_ms.cast_unsigned());
+        self.running.insert(first.id.stream.clone(), first.sent_at);
         if self.first_ready().is_none() {
             self.since = now;
         }
@@ -163,16 +161,16 @@ impl Bucket {
     }
 
     pub(super) fn end_batch(&mut self, stream: &[u8], rest: Rest, now: Tick) {
-        let oldest_ms = self.running.remove(stream);
+        let oldest = self.running.remove(stream);
         let is_unfinished = self.unfinished.remove(stream);
         self.is_troubled = matches!(rest, Rest::Retry(_));
         if rest != Rest::Nothing {
             self.inbox.retain(|entry| entry.id.stream != stream);
         }
         match rest {
-            Rest::Nothing if is_unfinished => self.scan_at(now, oldest_ms),
+            Rest::Nothing if is_unfinished => self.scan_at(now, oldest),
             Rest::Nothing => {}
-            Rest::Retry(delay) => self.scan_at(now + delay, oldest_ms),
+            Rest::Retry(delay) => self.scan_at(now + delay, oldest),
             Rest::DeadLetter => {
                 // A scan that is in progress may or may not count it. The next one has the right number.
                 self.dead_letters += 1;
@@ -190,7 +188,7 @@ impl Bucket {
         if self.scan.is_none() {
             self.next_scan = None;
         }
-        let scan = self.scan.get_or_insert_with(|| Scan { oldest_ms: self.stored_ms.take(), ..Scan::default() });
+        let scan = self.scan.get_or_insert_with(|| Scan { oldest: self.oldest_stored.take(), ..Scan::default() });
         scan.next_page = None;
         let running = self.running.keys().cloned().collect();
         Cursor { after: scan.after.clone(), running, next_number, unsaved: self.unsaved.clone() }
@@ -203,7 +201,7 @@ impl Bucket {
     }
 
     /// Moves the streams of a page that are due into the inbox.
-    pub(super) fn take_page(&mut self, cursor: &Cursor, page: EntryPage, now: Tick, now_ms: u64) {
+    pub(super) fn take_page(&mut self, cursor: &Cursor, page: EntryPage, now: Tick, time: Timestamp) {
         let Some(mut scan) = self.scan.take() else { return };
         let cut_stream = if page.is_cut { page.entries.last().map(|last| last.id.stream.clone()) } else { None };
         // An entry whose save had not ended is added when it does.
@@ -212,13 +210,13 @@ impl Bucket {
 
         for stream in entries.chunk_by(|one, other| one.id.stream == other.id.stream) {
             let first = &stream[0];
-            let delay = attempts::time_to_retry(&first.attempts(), now_ms);
+            let delay = attempts::time_to_retry(&first.attempts(), time);
             if cursor.running.contains(&first.id.stream) {
                 self.leave_to_store(first, now);
-            } else if first.due_ms == DEAD_LETTER {
+            } else if first.is_dead_letter {
                 scan.dead_letters += 1;
             } else if !delay.is_zero() {
-                self.scan_at(now + delay, Some(first.at_ms.cast_unsigned()));
+                self.scan_at(now + delay, Some(first.sent_at));
             } else {
                 self.inbox.extend_from_slice(stream);
                 if cut_stream.as_ref() == Some(&first.id.stream) {

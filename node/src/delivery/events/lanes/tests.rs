@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::entry::{DEAD_LETTER, EntryId};
+use crate::store::entry::EntryId;
 
 const NOW: Tick = Tick::ZERO;
 const PAGE: usize = 3;
@@ -11,6 +11,7 @@ const PAGE: usize = 3;
 /// Lanes with a store.
 struct Outbox {
     lanes: Lanes,
+    now: Tick,
     stored: BTreeMap<(u16, Vec<u8>, i64), Entry>,
     /// The work that has started, with the page that a read has seen.
     running: VecDeque<(Permit, Work, Option<EntryPage>)>,
@@ -21,7 +22,7 @@ struct Outbox {
 impl Outbox {
     fn new(width: usize, room: usize) -> Self {
         let lanes = Lanes::new(width, room);
-        Self { lanes, stored: BTreeMap::new(), running: VecDeque::new(), delivered: Vec::new() }
+        Self { lanes, now: NOW, stored: BTreeMap::new(), running: VecDeque::new(), delivered: Vec::new() }
     }
 
     fn stage(&mut self, hash: u16, stream: u8) -> Arc<Entry> {
@@ -39,7 +40,7 @@ impl Outbox {
     }
 
     fn begin(&mut self) -> bool {
-        let Some((permit, work)) = self.lanes.begin(NOW) else { return false };
+        let Some((permit, work)) = self.lanes.begin(self.now) else { return false };
         let mut page = None;
         if let Work::Read(cursor) = &work {
             let later = self.stored.values().filter(|it| it.id.hash() == permit.hash && it.id.stream > cursor.after);
@@ -54,13 +55,13 @@ impl Outbox {
     fn end(&mut self, index: usize, rest: Rest) {
         let Some((permit, work, page)) = self.running.remove(index) else { return };
         let entries = match work {
-            Work::Read(cursor) => return self.lanes.read_ends(&permit, &cursor, page, NOW, 0),
+            Work::Read(cursor) => return self.lanes.read_ends(&permit, &cursor, page, self.now, Timestamp::MIN),
             Work::Batch(entries) => entries,
         };
         for entry in &entries {
             let place = (permit.hash, entry.id.stream.clone(), entry.id.number);
             if rest == Rest::DeadLetter {
-                self.stored.get_mut(&place).unwrap().due_ms = DEAD_LETTER;
+                self.stored.get_mut(&place).unwrap().is_dead_letter = true;
             }
             if rest != Rest::Nothing {
                 break;
@@ -92,7 +93,7 @@ fn hanging_stream_and_dead_letter_block_only_their_own_entries() {
     outbox.drain(1);
     assert_eq!(outbox.delivered.len(), 16);
     assert!(outbox.delivered.iter().all(|(stream, _)| *stream > 1));
-    assert_eq!(outbox.lanes.describe(NOW, 0)[0].dead_letters, 1);
+    assert_eq!(outbox.lanes.describe(NOW, Timestamp::MIN)[0].dead_letters, 1);
 }
 
 #[test]

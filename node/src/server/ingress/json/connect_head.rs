@@ -47,9 +47,9 @@ pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, CallError
     let text = str::from_utf8(value).unwrap_or_default();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_valid = whole.len() <= 10 && whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
-    match whole.parse().ok().filter(|_| is_valid) {
-        Some(millis) => Ok(Some(Duration::from_millis(millis))),
-        None => Err(wrong(&format!("{TIMEOUT}: "), value, "a number of milliseconds, of at most 10 digits")),
+    match whole.parse() {
+        Ok(millis) if is_valid => Ok(Some(Duration::from_millis(millis))),
+        _ => Err(wrong(&format!("{TIMEOUT}: "), value, "a number of milliseconds, of at most 10 digits")),
     }
 }
 
@@ -60,9 +60,10 @@ pub(super) fn message(url: &Uri) -> Result<(Bytes, Option<Encoding>), CallError>
     }
     parameter(url, "encoding")?;
     let encoding = Encoding::parse(&parameter(url, "compression")?.unwrap_or_default())?;
-    let missing =
-        || CallError::BadRequest("the parameter `message` is missing; write `message=%7B%7D` for `{}`".to_owned());
-    let mut message = parameter(url, "message")?.ok_or_else(missing)?;
+    let Some(mut message) = parameter(url, "message")? else {
+        let problem = "the parameter `message` is missing; write `message=%7B%7D` for `{}`";
+        return Err(CallError::BadRequest(problem.to_owned()));
+    };
     // The protocol ignores other values of this parameter.
     if parameter(url, "base64")?.is_some_and(|flag| flag == b"1") {
         message = from_base64(&message).ok_or_else(|| CallError::BadRequest("`message` is not base64".to_owned()))?;

@@ -15,10 +15,12 @@ fn details(status: &Status) -> Vec<prost_types::Any> {
 
 /// Returns the JSON of a `google.rpc.Status`. A detail of an unknown type keeps its bytes.
 pub(super) fn rpc_status(api: &Api, status: &Status) -> Value {
-    let detail =
-        |any| api.detail(&any).unwrap_or_else(|| json!({"@type": any.type_url, "value": BASE64.encode(&any.value)}));
-    let details: Vec<Value> = details(status).into_iter().map(detail).collect();
+    let details: Vec<Value> = details(status).iter().map(|detail| rpc_detail(api, detail)).collect();
     json!({"code": status.code() as i32, "message": status.message(), "details": details})
+}
+
+fn rpc_detail(api: &Api, any: &prost_types::Any) -> Value {
+    api.detail(any).unwrap_or_else(|| json!({"@type": any.type_url, "value": BASE64.encode(&any.value)}))
 }
 
 /// Returns the body of a rule's error. Clients of grpc-gateway and Envoy read a `google.rpc.Status`. Google's own
@@ -37,10 +39,13 @@ pub(super) fn of_connect(status: &Status) -> Value {
     let mut error = json!({"code": CODE_NAMES[status.code() as usize], "message": status.message()});
     let details = details(status);
     if !details.is_empty() {
-        let detail = |any: &prost_types::Any| json!({"type": any.type_url.rsplit('/').next(), "value": BASE64_NOPAD.encode(&any.value)});
-        error["details"] = details.iter().map(detail).collect();
+        error["details"] = details.iter().map(connect_detail).collect();
     }
     error
+}
+
+fn connect_detail(any: &prost_types::Any) -> Value {
+    json!({"type": any.type_url.rsplit('/').next(), "value": BASE64_NOPAD.encode(&any.value)})
 }
 
 /// Returns the answer to a request that is no call of any method. With an `api`, the request has the path of a rule.

@@ -120,7 +120,7 @@ impl Translation {
     /// Takes the body of a Connect GET, which must be empty, if it has not ended yet.
     pub(super) fn take_unused_body(&self, request: &mut Request) -> Option<Body> {
         let has_message_in_url = self.is_get && !matches!(self.codec, Codec::Rule(..));
-        (has_message_in_url && !request.body().is_end_stream()).then(|| mem::take(request.body_mut()))
+        if has_message_in_url && !request.body().is_end_stream() { Some(mem::take(request.body_mut())) } else { None }
     }
 
     /// Checks the rest of the head, and turns it into one of gRPC. Returns the format of the body.
@@ -147,8 +147,9 @@ impl Translation {
 
     /// Refuses fields of the request in the URL of a Connect call, which would be dropped.
     fn check_query(&self) -> Result<(), CallError> {
-        let Some(method) = self.url.query().and_then(|_| self.api.method(self.url.path())) else { return Ok(()) };
-        for (name, _) in parameters(self.url.query().unwrap_or_default()) {
+        let Some(query) = self.url.query() else { return Ok(()) };
+        let Some(method) = self.api.method(self.url.path()) else { return Ok(()) };
+        for (name, _) in parameters(query) {
             let name = String::from_utf8_lossy(&name);
             if !(self.is_get && connect_head::PARAMETERS.contains(&&*name)) {
                 self.api.check_parameter(method, &name).map_err(CallError::BadRequest)?;
@@ -163,7 +164,7 @@ impl Translation {
             Codec::Proto => None,
             Codec::Json(api, method) => Some(Box::new(move |json, most, out| match json {
                 [] => Ok(()),
-                json => api.read(&method, ReadOptions { unknown, most }, json, out),
+                json => api.read(&method, ReadOptions { unknown, most }, json, out).map_err(CallError::BadRequest),
             })),
             Codec::Rule(api, rule) => {
                 let url = self.url.clone();
@@ -171,7 +172,7 @@ impl Translation {
                     if rule.takes_bytes { text(headers, &header::CONTENT_TYPE).into_owned() } else { String::new() };
                 Some(Box::new(move |data, most, out| {
                     let body = HttpBody { content_type: content_type.clone(), data };
-                    api.read_by(&rule, ReadOptions { unknown, most }, &url, &body, out)
+                    api.read_by(&rule, ReadOptions { unknown, most }, &url, &body, out).map_err(CallError::BadRequest)
                 }))
             }
         }
@@ -241,9 +242,8 @@ fn options(request: &mut Request, is_connect: bool, has_envelopes: bool) -> Resu
         true => (STREAM_ENCODING, header::CONTENT_ENCODING),
         false => (header::CONTENT_ENCODING, STREAM_ENCODING),
     };
-    let named = |name| Encoding::parse(connect_head::single(request.headers(), name)?.unwrap_or_default());
-    let encoding = named(&own)?;
-    if !matches!(named(&other), Ok(None)) {
+    let encoding = encoding_in(request.headers(), &own)?;
+    if !matches!(encoding_in(request.headers(), &other), Ok(None)) {
         return Err(CallError::BadRequest(format!("it has the header `{other}`; this method takes `{own}`")));
     }
     if request.headers().get(OVERRIDE).is_some_and(|verb| verb != request.method().as_str()) {
@@ -256,6 +256,11 @@ fn options(request: &mut Request, is_connect: bool, has_envelopes: bool) -> Resu
         request.headers_mut().insert(deadline::HEADER, deadline::format(timeout));
     }
     Ok(encoding)
+}
+
+/// Returns the compression that a header names.
+fn encoding_in(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Encoding>, CallError> {
+    Encoding::parse(connect_head::single(headers, name)?.unwrap_or_default())
 }
 
 /// Replaces the headers of the protocol. The others are the call's metadata.

@@ -40,14 +40,15 @@ fn open(answer: Response) -> (HeaderMap, Envelopes) {
 
 /// Removes the fields of gRPC itself.
 fn metadata(mut fields: HeaderMap) -> HeaderMap {
-    let is_of_grpc = |name: &&HeaderName| {
-        name.as_str().starts_with("grpc-")
-            || matches!(name.as_str(), "content-type" | "content-length" | "content-encoding" | "date")
-    };
-    while let Some(name) = fields.keys().find(is_of_grpc).cloned() {
+    while let Some(name) = fields.keys().find(|name| is_of_grpc(name)).cloned() {
         fields.remove(name);
     }
     fields
+}
+
+fn is_of_grpc(name: &HeaderName) -> bool {
+    name.as_str().starts_with("grpc-")
+        || matches!(name.as_str(), "content-type" | "content-length" | "content-encoding" | "date")
 }
 
 /// Returns the next message, or `None` at a good end. The metadata of an error are the trailers.
