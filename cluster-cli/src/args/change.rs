@@ -229,7 +229,7 @@ pub(crate) struct AdoptArgs {
     /// The store whose data all durable modules go on with, as `outpost why` names it. Nothing is copied.
     #[arg(long, value_name = "ID", conflicts_with_all = ["module", "from"])]
     pub(crate) store: Option<String>,
-    /// With --store: switches even if events or one-way calls are pending. They stay in the old store, undelivered.
+    /// With --store: switches even if events or one-way calls are pending, or can't be counted. They are never delivered.
     #[arg(long, conflicts_with_all = ["module", "from"])]
     pub(crate) leave_pending: bool,
     #[command(flatten)]

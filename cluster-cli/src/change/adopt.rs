@@ -37,9 +37,7 @@ async fn adopt_store(mut operation: Operation, id: &str, args: &AdoptArgs, out: 
     ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }
 
-/// Fails if calls are known to wait in the old store, and warns if that can't be known.
-///
-/// Only a node that still reaches the old store can count them. The old store may be gone, so a missing count is not an error.
+/// Fails if calls wait in the old store, or may wait there. Only a node that still reaches the old store can count them.
 fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError> {
     let mut pending = Vec::new();
     for ModuleBacklog { module, backlog } in &summary.backlogs {
@@ -56,12 +54,16 @@ fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError>
         let _ = writeln!(io::stderr(), "warning: {problem}");
     }
     if !summary.problems.is_empty() {
-        let _ = writeln!(
-            io::stderr(),
-            "warning: can't count the pending events and one-way calls in the old store ({}); any that are left there will \
-             not be delivered",
-            printable(&summary.problems.join("; "))
-        );
+        let problem = printable(&format!(
+            "can't count the pending events and one-way calls in the old store ({}); any that are left there will not be \
+             delivered",
+            summary.problems.join("; ")
+        ));
+        if !leave_pending {
+            let remedy = "pass --leave-pending if there were none when the nodes stopped, or if you accept the loss";
+            return Err(CliError::Failed(format!("{problem}; {remedy}")));
+        }
+        let _ = writeln!(io::stderr(), "warning: {problem}");
     }
     Ok(())
 }
