@@ -10,6 +10,7 @@ pub(crate) mod delivery;
 pub(crate) mod descriptors;
 pub(crate) mod direct_answer;
 pub(crate) mod error;
+pub(crate) mod error_marks;
 pub(crate) mod headers;
 pub(crate) mod marks;
 pub(crate) mod message;

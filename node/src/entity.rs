@@ -33,7 +33,6 @@ pub(crate) use catalog::StoreCatalog;
 pub use durable::{Durable, DurableMap};
 pub use entities::{Entities, KeyedService};
 pub use outbox::{Outbox, Publication, Topic};
-pub use transaction::commit_anyway;
 pub use turn::EntityService;
 pub use value::{DetachedEntity, Entity, EntityState};
 pub use versions::Versions;

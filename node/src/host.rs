@@ -29,6 +29,5 @@ pub(crate) mod local;
 pub(crate) mod module;
 pub(crate) mod panics;
 pub(crate) mod queue;
-pub(crate) mod retryable;
 pub(crate) mod shard;
 pub(crate) mod web;

@@ -145,6 +145,7 @@ pub mod simulation {
 
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
 pub use config::{Secret, Sources};
+pub use context::error_marks::{commit_anyway, retryable};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use delivery::{
     call::Call,
@@ -154,9 +155,8 @@ pub use delivery::{
 };
 pub use entity::{
     DetachedEntity, Durable, DurableMap, Entities, Entity, EntityState, KeyedService, Outbox, Publication, Topic,
-    Versions, commit_anyway,
+    Versions,
 };
-pub use host::retryable::retryable;
 pub use module::{
     Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, Restart,
     ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,

@@ -82,6 +82,8 @@ pub mod metadata {
     pub const OUTCOME: &str = "outpost-outcome";
     /// The reason, on an error of the framework's own. It is a stable word: `moved`, `broken` and so on.
     pub const REASON: &str = "outpost-reason";
+    /// Present if a method has returned an error and still committed its changes.
+    pub const COMMITTED: &str = "outpost-committed";
     /// The node or the external server whose connection has broken, on an error with the reason `broken`.
     pub const LOST_HOST: &str = "outpost-lost-host";
     /// The id of a call, which stays the same when the call is made again. A client may set its own.

@@ -57,8 +57,8 @@ impl TestCluster {
     /// the cluster is idle until [`TestCluster::advance`] moves the clock. Dead letters do not count.
     ///
     /// # Panics
-    /// After 30 seconds, with the work that is left and its last error. A call whose receiver returns UNIMPLEMENTED ends like
-    /// that, since it uses up no attempts and is always due.
+    /// After 30 seconds, with the work that is left and its last error. A receiver that hangs or is missing ends like that,
+    /// since its call is always running or due.
     pub async fn idle(&self) {
         // One look is not of one moment, so work may pass from a node that is asked later to one that was asked before. Two
         // looks with the same count of deliveries rule that out (F. Mattern: Algorithms for distributed termination

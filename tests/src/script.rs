@@ -136,7 +136,8 @@ impl KeyedActor for Actors {
             Ending::Ok | Ending::Panic => {}
             Ending::Error => return Err(Status::failed_precondition("the provider is down")),
             Ending::CommitAnyway => return Err(outpost::commit_anyway(Status::unauthenticated("wrong password"))),
-            Ending::Unimplemented => return Err(Status::unimplemented("this version lacks the method")),
+            Ending::Unimplemented => return Err(Status::unimplemented("refunds are not supported")),
+            Ending::Missing => return Err(Status::unimplemented("")),
             Ending::Wait => self.stage.latch.pass().await,
         }
         Ok(Log { labels: log.to_vec() })

@@ -58,7 +58,7 @@ pub(crate) enum DeliveriesVerb {
     /// Exits with 1 if nothing matches, or if some shards could not be reached.
     #[command(after_help = with_codes(RETRY_EXAMPLES))]
     Retry(SelectionArgs),
-    /// Deletes dead letters. The calls behind them continue, and so does the schedule of a job.
+    /// Deletes dead letters. The calls behind them continue, and so does the schedule of a job or a periodic reminder.
     ///
     /// It needs a filter or --all. Exits with 1 if nothing matches, or if some shards could not be reached.
     #[command(after_help = with_codes(DISCARD_EXAMPLES))]

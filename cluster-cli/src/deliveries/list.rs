@@ -45,7 +45,9 @@ pub(super) async fn run(module: &str, args: &DeliveriesArgs, out: &mut Output) -
 fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> String {
     if listed.total == 0 {
         let what = if only_dead_letters { "dead letter" } else { "reminder, job or failed call" };
-        return format!("found no {what}\n");
+        let hint =
+            "`outpost deliveries` counts all calls by their sender, including those that have not reached a method";
+        return format!("found no {what} that {module} has sent; {hint}\n");
     }
     let heads = ["DUE", "KIND", "KEY", "NAME", "METHOD", "EVERY", "ATTEMPTS", "ERROR"];
     let mut text = table(heads, listed.deliveries.iter().map(row));

@@ -90,8 +90,9 @@ impl Summary {
         }
         let heads = ["MODULE", "KIND", "TARGET", "WAITING", "DEAD", "LAG", "ERROR"];
         let mut text = table(heads, self.backlogs.iter().map(ModuleBacklog::row));
-        if let Some(row) = self.backlogs.iter().find(|row| row.backlog.dead_letters > 0) {
-            text += &format!("there are dead letters; see `outpost deliveries {} --dead`\n", row.module);
+        let rows = self.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
+        for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
+            text += &format!("there are dead letters; see `outpost deliveries {module} --dead`\n");
         }
         if !self.subscribers.is_empty() {
             text.push('\n');

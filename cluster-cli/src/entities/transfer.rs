@@ -79,7 +79,7 @@ async fn check_pending(entities: &Entities, args: &ExportArgs) -> Result<(), Cli
         return Ok(());
     }
     Err(CliError::Failed(format!(
-        "{problem}; stop its clients and wait until `outpost deliveries` shows none, or pass --leave-pending"
+        "{problem}; stop its clients, retry or discard its dead letters, and wait until `outpost deliveries` shows none, or pass --leave-pending"
     )))
 }
 

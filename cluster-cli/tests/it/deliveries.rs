@@ -50,7 +50,9 @@ async fn job_runs_on_request_and_jobs_and_reminders_are_listed() {
     let listed = cli.run(&["deliveries", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
     assert_eq!(listed["deliveries"][0]["kind"], "reminder", "{listed}");
     assert!(listed["deliveries"][0]["key"].as_str().unwrap().starts_with("special-"), "{listed}");
-    assert_eq!(cli.run(&["deliveries", "auctions", "--dead"]).await.ok(), "found no dead letter\n");
+    assert!(
+        cli.run(&["deliveries", "auctions", "--dead"]).await.ok().starts_with("found no dead letter that auctions")
+    );
 }
 
 #[tokio::test]
@@ -67,7 +69,9 @@ async fn dead_letter_is_listed_and_discarded() {
     assert_eq!(cli.run(&discard).await.ok(), "discarded 1 delivery\n");
     let audit = cli.run(&["audit"]).await.ok();
     assert!(audit.contains("deliveries-discarded") && audit.contains("by hand"), "{audit}");
-    assert_eq!(cli.run(&["deliveries", "auctions", "--dead"]).await.ok(), "found no dead letter\n");
+    assert!(
+        cli.run(&["deliveries", "auctions", "--dead"]).await.ok().starts_with("found no dead letter that auctions")
+    );
     cli.run(&["deliveries", "retry", "auctions"]).await.failed(1);
 }
 
@@ -106,7 +110,7 @@ async fn export_fails_if_a_call_becomes_pending_while_it_runs() {
 }
 
 #[tokio::test]
-async fn store_switch_refuses_known_pending_calls_and_warns_of_unknown_ones() {
+async fn store_switch_refuses_to_leave_pending_calls_behind() {
     let fake = Fake::start().await;
     let error = fake.run(&["adopt", "--store", "9b1d"]).await.failed(1);
     assert!(error.contains("20 from cart to checkout") && error.contains("--leave-pending"), "{error}");

@@ -6,7 +6,7 @@ use futures_util::Stream;
 use http::HeaderMap;
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 
-use super::{error::CallError, headers};
+use super::{error::CallError, error_marks::is_committed, headers};
 
 /// The future of a call on a service's local trait: the very one that tonic's trait boxes.
 pub type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
@@ -36,6 +36,9 @@ pub(crate) fn as_from_wire(status: Status) -> Status {
     // A node's report on a call that the module made does not apply to this call.
     if CallError::behind(&status).is_none() {
         headers::strip(metadata.as_mut());
+    }
+    if is_committed(&status) {
+        headers::write_committed(metadata.as_mut());
     }
     Status::with_details_and_metadata(status.code(), status.message(), details, metadata)
 }

@@ -22,8 +22,8 @@ pub(crate) const CALL_ID: HeaderName = HeaderName::from_static(keys::CALL_ID);
 pub(crate) const ENTRY: &str = "outbox-entry-bin";
 /// In an answer, the nonce of the entry that the receiver has deleted.
 pub(crate) const TAKEN: &str = "outbox-taken";
-/// In a response, the nonce of the entry whose change an entity has committed in memory.
-pub(crate) const COMMITTED: &str = "outbox-committed";
+/// In a response, the mark of an error whose changes are committed.
+pub(crate) const COMMITTED: HeaderName = HeaderName::from_static(keys::COMMITTED);
 
 /// Returns the size of header fields in bytes, as HTTP/2 counts it (RFC 9113, section 10.5.1).
 pub(crate) fn size(headers: &HeaderMap) -> usize {
@@ -99,6 +99,11 @@ pub(crate) fn is_not_saved(headers: &HeaderMap) -> bool {
 /// Returns whether the answer says that the module did not run.
 pub(crate) fn is_not_executed(headers: &HeaderMap) -> bool {
     headers.get(OUTCOME).is_some_and(|outcome| outcome == NOT_EXECUTED)
+}
+
+/// Adds [`COMMITTED`] to the response of a method that has committed and returned an error.
+pub(crate) fn write_committed(headers: &mut HeaderMap) {
+    headers.insert(COMMITTED, HeaderValue::from_static("true"));
 }
 
 /// Returns whether a node itself wrote the error.

@@ -65,6 +65,8 @@ pub(super) struct Details {
 pub(super) enum Failure {
     /// The method may have run.
     Failed(String),
+    /// The connection to the receiver's node broke while the method may have been running.
+    HostLost(String),
     /// The method has not run, or was stopped through no fault of its own.
     Postponed(String),
 }
@@ -116,6 +118,10 @@ impl Engine {
             Ok(()) => return Outcome::Delivered,
             Err(Failure::Postponed(reason)) => return Outcome::Postponed(earlier, reason),
             Err(Failure::Failed(error)) => error,
+            Err(Failure::HostLost(error)) => {
+                attempts::count_lost_host(&mut earlier);
+                error
+            }
         };
         let now = self.now();
         let outcome = attempts::failed(&earlier, &error, self.policy.attempts, now, delivery.next_period(now));
@@ -146,6 +152,7 @@ impl Engine {
         // 60 bits, it fits the limit of 64 characters.
         let call_id = format!("{}{SEPARATOR}{:x}", details.idempotency_key, rand::random::<u64>() >> 4);
         let limit = details.timeout.unwrap_or(self.policy.timeout);
+        let setting = if details.timeout.is_some() { "Job::timeout" } else { "delivery.timeout" };
         let grace = match details.kind {
             DeliveryKind::Job => self.policy.grace,
             DeliveryKind::Call | DeliveryKind::Reminder => self.policy.grace.min(MAX_CALL_GRACE),
@@ -153,7 +160,7 @@ impl Engine {
         tokio::select! {
             biased;
             result = timeout(limit, delivery.run(&call_id, limit)) => result.unwrap_or_else(|_| {
-                Err(Failure::Failed(format!("it timed out after {limit:?} (`delivery.timeout`)")))
+                Err(Failure::Failed(format!("it timed out after {limit:?} (`{setting}`)")))
             }),
             () = self.context.draining().then(|()| sleep(grace)) => Err(Failure::Postponed(MOVING.to_owned())),
         }

@@ -34,6 +34,11 @@ pub(super) fn count_crash(attempts: &mut Attempts) {
     }
 }
 
+/// Counts the loss of the receiver's node as a crash. A first attempt is not counted, since the network may be to blame.
+pub(super) fn count_lost_host(attempts: &mut Attempts) {
+    attempts.crashes += u32::from(attempts.count > 0);
+}
+
 /// Returns the attempts as they are while one more runs.
 pub(super) fn running(attempts: &Attempts) -> Attempts {
     Attempts { count: attempts.count + 1, is_running: true, ..attempts.clone() }

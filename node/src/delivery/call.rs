@@ -6,7 +6,10 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, header::AsHeaderName};
 use http_body_util::Full;
-use outpost_proto::shard::{AsKey, Key};
+use outpost_proto::{
+    keys::metadata::LOST_HOST,
+    shard::{AsKey, Key},
+};
 use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body, metadata::MetadataMap};
@@ -16,7 +19,7 @@ use crate::{
     call::{channel::Channel, upload::Upload},
     context::{
         deadline,
-        headers::{self, CALL_ID, TAKEN},
+        headers::{self, CALL_ID, COMMITTED, TAKEN},
         message::{self, Reply},
         trace::{TRACEPARENT, TRACESTATE, Trace},
     },
@@ -142,17 +145,23 @@ impl SavedCall<'_> {
 
 /// Decides whether the status of a call counts as an attempt.
 pub(super) fn result(status: &Status) -> Result<(), Failure> {
-    if status.code() == Code::Ok {
+    if status.code() == Code::Ok || status.metadata().as_ref().contains_key(COMMITTED) {
         return Ok(());
     }
     let is_not_executed = headers::is_not_executed(status.metadata().as_ref());
-    let error = format!("{:?}: {}", status.code(), status.message());
+    let error = describe(status);
     match status.code() {
         Code::Unavailable | Code::ResourceExhausted | Code::Aborted if is_not_executed => {
             Err(Failure::Postponed(error))
         }
-        // During a rollout, the call may meet a version without the method. tonic reports that with no mark of ours.
-        Code::Unimplemented => Err(Failure::Postponed(error)),
+        // During a rollout, the call may meet a version without the method. tonic reports that with no message, and no mark of
+        // ours. A method that returns this code itself has run.
+        Code::Unimplemented if is_not_executed || status.message().is_empty() => Err(Failure::Postponed(error)),
+        _ if status.metadata().contains_key(LOST_HOST) => Err(Failure::HostLost(error)),
         _ => Err(Failure::Failed(error)),
     }
+}
+
+pub(super) fn describe(status: &Status) -> String {
+    format!("{:?}: {}", status.code(), status.message())
 }

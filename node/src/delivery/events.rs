@@ -3,7 +3,13 @@
 mod batch;
 mod lanes;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
 use outpost_proto::{
@@ -72,8 +78,10 @@ pub(crate) struct Dispatcher {
     changed: Notify,
     written: Broadcast<Written>,
     orders: Inbox<(Selection, Action)>,
+    /// The number of operators' orders so far. Each makes the entries that are in memory stale.
+    revision: AtomicU64,
     began: Instant,
-    /// The time of the last activation, also in milliseconds since 1970.
+    /// The time of the last activation, by the monotonic clock and by the cluster's.
     activated: Mutex<(Instant, Timestamp)>,
 }
 
@@ -104,6 +112,7 @@ impl Dispatcher {
             changed: Notify::new(),
             written: Broadcast::of(&supply.topics),
             orders: Inbox::default(),
+            revision: AtomicU64::new(0),
             began: Instant::now(),
             activated: Mutex::new((Instant::now(), Timestamp::MIN)),
         });
@@ -114,6 +123,10 @@ impl Dispatcher {
 
     fn module(&self) -> &str {
         self.engine.context.module().module()
+    }
+
+    fn revision(&self) -> u64 {
+        self.revision.load(Relaxed)
     }
 
     fn tick(&self) -> Tick {
@@ -240,9 +253,11 @@ impl Source for Dispatcher {
         let changed = match action {
             Action::Retry => database.retry_dead_letters(&filter).await,
             Action::Discard => database.discard_dead_letters(&filter).await,
-            Action::DiscardPending => database.discard_entries(&filter).await,
+            Action::DiscardPending => database.discard_entries(&filter, self.engine.now()).await,
         };
         // An error may have come after a part of the work.
+        self.update(Lanes::forget);
+        self.revision.fetch_add(1, Relaxed);
         self.survey().await.and(changed).map_err(|error| OrderError::Failed(error.to_string()))
     }
 }
@@ -285,7 +300,9 @@ struct PageRead {
 
 impl PageRead {
     async fn run(mut self) {
+        let revision = self.dispatcher.revision();
         match self.read().await {
+            Ok(_) if revision != self.dispatcher.revision() => {}
             Ok(page) => self.page = Some(page),
             Err(error) => {
                 self.dispatcher.lanes.lock().failed(&self.permit.receiver, &format!("the store fails: {error}"))

@@ -4,6 +4,7 @@
 //! and another host takes it over only after that lease must have ended.
 
 use std::{
+    error::Error as _,
     future::poll_fn,
     panic::AssertUnwindSafe,
     sync::{
@@ -27,16 +28,18 @@ use outpost_proto::{
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
+use tonic::Status;
 
 use super::{
     attempt::{Delivery, Details, Engine, Failure},
     attempts::{self, Outcome},
+    call,
     cron::Cron,
     source::Source,
 };
 use crate::{
     BoxError,
-    context::panics::panic_text,
+    context::{error_marks::is_committed, panics::panic_text},
     host::{
         deliveries::{DeliverySource, Selection},
         inbox::{Inbox, OrderError, OrderResult},
@@ -420,11 +423,20 @@ impl Delivery for Run<'_> {
             poll_fn(|cx| if lease.holds(self.term) { run.poll_unpin(cx).map(Some) } else { Poll::Ready(None) });
         loop {
             match timeout(LEASE_CHECK, &mut leased).await {
-                Ok(Some(Ok(result))) => return result.map_err(|error| Failure::Failed(with_causes(&*error))),
+                Ok(Some(Ok(result))) => return result.or_else(failure),
                 Ok(Some(Err(panic))) => return Err(Failure::Failed(format!("panic: {}", panic_text(&*panic)))),
                 Ok(None) => return Err(Failure::Postponed("the node has lost its lease".to_owned())),
                 Err(_) => {}
             }
         }
+    }
+}
+
+/// Treats a status that a job returns like that of a method.
+fn failure(error: BoxError) -> Result<(), Failure> {
+    match error.downcast_ref::<Status>() {
+        Some(status) if is_committed(status) => Ok(()),
+        Some(status) if status.source().is_none() => Err(Failure::Failed(call::describe(status))),
+        _ => Err(Failure::Failed(with_causes(&*error))),
     }
 }

@@ -160,7 +160,7 @@ impl Reminders {
         }
     }
 
-    /// Retries or deletes the selected reminders of one entity.
+    /// Retries or discards the selected firings of one entity.
     async fn change_key(self: Arc<Self>, key: Key, selection: Selection, action: Action) -> OrderResult {
         let now = self.engine.now();
         let edit = Box::new(|reminders: &mut Vec<SavedReminder>| {
@@ -172,11 +172,19 @@ impl Reminders {
                 }
                 count += 1;
                 reminder.attempts = None;
-                action == Action::Retry
+                action == Action::Retry || self.skip_firing(reminder, now)
             });
             count
         });
         self.owner.edit(&key, edit).await.map_err(|error| OrderError::Failed(format!("entity {key:?}: {error}")))
+    }
+
+    /// Moves a periodic reminder past a discarded firing. Returns `false` if the reminder can never fire again.
+    fn skip_firing(&self, reminder: &mut SavedReminder, now: Timestamp) -> bool {
+        if reminder.next_period(now).is_none() || self.engine.context.channel().lacks(&reminder.method) {
+            return false;
+        }
+        reminder.due() > now || reminder.advance(now)
     }
 }
 

@@ -180,8 +180,8 @@ impl<T: EntityState> DurableMap<T> {
         self.0.check_store()?;
         let mut transaction = self.0.begin(&cell).boxed().await?;
         let mut frame = Frame::new("", cell.key.clone());
-        let mut result = Frame::enter(&mut frame, || edit(&mut transaction.entity));
-        if !commits(&mut result) {
+        let result = Frame::enter(&mut frame, || edit(&mut transaction.entity));
+        if !commits(&result) {
             return result;
         }
         if !transaction.entity.reminders().is_empty() {

@@ -81,7 +81,9 @@ impl Outbox {
     pub fn send<T>(&self, entity: &mut Entity<T>, call: Call) -> Result<(), Status> {
         // The receiver would refuse each attempt.
         if let Some(key) = &call.key {
-            key_field::check("key of the receiver", key.as_bytes())?;
+            key_field::check("key", key.as_bytes()).map_err(|_| {
+                Status::invalid_argument(format!("the key of a call to {} must be 1 to 1,024 bytes long", call.method))
+            })?;
         }
         if let Some(wiring) = &self.0 {
             wiring.context.channel().check(&call.method)?;

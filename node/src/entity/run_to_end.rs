@@ -6,7 +6,8 @@
 //! ```
 //!
 //! **Invariant:** only a panic or a forced cut ends a method half-way. The caller's deadline does not reach the method's own
-//! calls either, since their errors would end it just as early.
+//! calls either, since their errors would end it just as early. A delivery is the exception: it is retried, so its
+//! timeout cancels the method, and only a commit that has started continues.
 
 use std::{
     cell::Cell,
@@ -34,9 +35,9 @@ tokio::task_local! {
     static HAS_TURN: Cell<bool>;
 }
 
-/// Tells the [`RunToEnd`] around the current call that the call has its entity.
+/// Tells the [`RunToEnd`] around the current call that from now on the call must not end with its caller.
 #[inline]
-pub(super) fn turn_begins() {
+pub(super) fn outlive_caller() {
     // Generated code always has the value.
     let _ = HAS_TURN.try_with(|has_turn| has_turn.set(!probes::is_broken(Rule::WriterRunsOn)));
 }

@@ -3,8 +3,6 @@
 //! **Invariant (INV-15):** a method works on a copy of its entity, which also collects what the method sends. Only a commit
 //! replaces the entity. So an error, a panic and a cut all roll back in the same way: the copy is dropped.
 
-use std::{error::Error as _, sync::Arc};
-
 use futures_util::FutureExt as _;
 use tonic::Status;
 
@@ -18,6 +16,7 @@ use crate::{
     context::{
         chain::{AfterCommit, Commit},
         error::CallError,
+        error_marks::is_committed,
     },
     machine::probes::{self, Rule},
     store::{
@@ -26,46 +25,11 @@ use crate::{
     },
 };
 
-/// The source of a status that [`commit_anyway`] has marked.
-#[derive(Debug, thiserror::Error)]
-#[error("the method's changes are committed")]
-struct CommitAnyway;
-
-/// Marks an error so that the changes of the method are committed, although it fails.
-///
-/// Any other error rolls back all that a method of an [`Entity`] has done. The caller gets the status as it is. If an event or
-/// a reminder has made the call, it counts as delivered, and is not retried.
-///
-/// ```
-/// use outpost::Entity;
-/// use tonic::Status;
-///
-/// fn log_in(failed_logins: &mut Entity<u32>, is_right_password: bool) -> Result<(), Status> {
-///     if !is_right_password {
-///         **failed_logins += 1;
-///         return Err(outpost::commit_anyway(Status::unauthenticated("wrong password")));
-///     }
-///     **failed_logins = 0;
-///     Ok(())
-/// }
-/// ```
-#[must_use]
-pub fn commit_anyway(mut status: Status) -> Status {
-    status.set_source(Arc::new(CommitAnyway));
-    status
-}
-
-/// Returns whether a method's result commits. Removes the mark of [`commit_anyway`], so that `?` in a caller does not commit the
-/// caller's changes too.
+/// Returns whether a method's result commits.
 #[inline]
-pub(super) fn commits<R>(result: &mut Result<R, Status>) -> bool {
+pub(super) fn commits<R>(result: &Result<R, Status>) -> bool {
     let Err(status) = result else { return true };
-    if !status.source().is_some_and(<dyn std::error::Error>::is::<CommitAnyway>) {
-        return probes::is_broken(Rule::ErrorRollsBack);
-    }
-    let details = status.details().to_vec().into();
-    *status = Status::with_details_and_metadata(status.code(), status.message(), details, status.metadata().clone());
-    true
+    is_committed(status) || probes::is_broken(Rule::ErrorRollsBack)
 }
 
 /// The records by which the store recognizes a call that has had its effect. They are committed with the change.

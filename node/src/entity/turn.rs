@@ -31,7 +31,7 @@ use tonic::{Response, Status, metadata::MetadataMap};
 use super::{
     entities::KeyedService,
     live::{LiveEntities, Locked},
-    run_to_end::turn_begins,
+    run_to_end::outlive_caller,
     table::Cell,
     transaction::{Receipts, Transaction, commits},
     value::{Entity, EntityState},
@@ -43,7 +43,7 @@ use crate::{
         caller::BaggageId,
         chain::{AfterCommit, Commit, Frame},
         error::CallError,
-        headers::{COMMITTED, ENTRY, TAKEN},
+        headers::{ENTRY, TAKEN},
     },
     delivery::reminders::reminder::firing_of,
     machine::probes::{self, Rule},
@@ -173,7 +173,10 @@ impl<T: EntityState> Visit<'_, T> {
         if !metadata.is_empty() {
             turn.identify(metadata).map_err(CallError::into_inside_status)?;
         }
-        turn_begins();
+        // A delivery that times out is cancelled, and retried. If it ran on, it would hold the entity against its own retry.
+        if turn.origin.is_none() {
+            outlive_caller();
+        }
         Ok(turn)
     }
 
@@ -340,14 +343,16 @@ impl<T: EntityState> Turn<'_, T> {
 
     /// Commits or rolls back, by the result of the method, and returns the call's response.
     #[inline]
-    pub async fn end<R: Message>(self, mut result: Result<R, Status>) -> Result<Response<R>, Status> {
+    pub async fn end<R: Message>(self, result: Result<R, Status>) -> Result<Response<R>, Status> {
         let Self { visit, mut transaction, origin, mut running } = self;
         running.0 = None;
-        if !commits(&mut result) {
+        if !commits(&result) {
             return result.map(Response::new);
         }
+        if origin.is_some() {
+            outlive_caller();
+        }
         let mut receipts = Receipts::default();
-        let mut nonce = None;
         match origin.map(|origin| *origin) {
             None => {}
             Some(Origin::Reminder(firing)) => {
@@ -356,25 +361,23 @@ impl<T: EntityState> Turn<'_, T> {
                 transaction.entity.is_changed = true;
             }
             Some(Origin::Outbox(entry)) => {
-                nonce = Some(entry.nonce);
-                if visit.entities.storage.is_some() && !probes::is_broken(Rule::ReceiverTakesTheEntry) {
-                    receipts.taken = Some(entry);
-                }
+                let deletes_entry = visit.entities.storage.is_some() && !probes::is_broken(Rule::ReceiverTakesTheEntry);
+                receipts.taken = deletes_entry.then_some(entry);
             }
             Some(Origin::Dedupe(call)) => {
                 let response = result.as_ref().ok().filter(|response| response.encoded_len() <= MAX_RESPONSE);
                 receipts.answer = Some(Answer { call, response: response.map(Message::encode_to_vec) });
             }
         }
-        let is_taken = receipts.taken.is_some();
+        let nonce = receipts.taken.as_ref().map(|entry| entry.nonce);
         let broadcasts = visit.broadcasts.get().map(|held| std::mem::take(&mut *held.lock())).unwrap_or_default();
         transaction.commit(receipts, broadcasts).await.map_err(CallError::into_inside_status)?;
 
         let mut result = result.map(Response::new);
         if let Some(nonce) = nonce {
-            // The sender must not retry an error of `commit_anyway`, and need not delete an entry that is gone.
+            // The sender need not delete an entry that is gone.
             let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
-            metadata.insert(if is_taken { TAKEN } else { COMMITTED }, nonce.into());
+            metadata.insert(TAKEN, nonce.into());
         }
         result
     }

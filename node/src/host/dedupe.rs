@@ -286,7 +286,7 @@ pub(crate) struct RunResult {
 impl RunResult {
     /// Reads the response of a server to its end.
     pub(crate) async fn read(response: Response) -> Self {
-        let is_passing = response.extensions().get().is_some_and(super::retryable::is_marked);
+        let is_passing = response.extensions().get().is_some_and(crate::context::error_marks::is_retryable);
         let ran = Self::from(Reply::read(response).await);
         Self { is_final: ran.is_final && !is_passing, ..ran }
     }

@@ -20,6 +20,7 @@ use crate::{
         delivery,
         direct_answer::as_from_wire,
         error::CallError,
+        error_marks::is_committed,
         headers,
         message::{Reply, Request, Response},
         web,
@@ -131,8 +132,12 @@ impl Execution<'_> {
         if CallError::inside(&response).is_none() {
             headers::strip(response.headers_mut());
         }
-        if response.extensions().get().is_some_and(is_too_large) {
-            response.headers_mut().insert(Status::GRPC_STATUS, (Code::ResourceExhausted as i32).into());
+        match response.extensions().get::<Status>() {
+            Some(status) if is_committed(status) => headers::write_committed(response.headers_mut()),
+            Some(status) if is_too_large(status) => {
+                response.headers_mut().insert(Status::GRPC_STATUS, (Code::ResourceExhausted as i32).into());
+            }
+            _ => {}
         }
         Ok(response)
     }

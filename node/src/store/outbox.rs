@@ -202,19 +202,20 @@ impl Database {
         self.update(SKIP, filter.values()).await
     }
 
-    /// Deletes entries, whether or not they are dead letters. Returns their number.
-    pub(crate) async fn discard_entries(&self, filter: &EntryFilter<'_>) -> Result<u64, StoreError> {
+    /// Deletes the entries sent at or before `until`, whether or not they are dead letters. Returns their number.
+    pub(crate) async fn discard_entries(&self, filter: &EntryFilter<'_>, until: Timestamp) -> Result<u64, StoreError> {
         const DISCARD: &str = concat!(
             "DELETE FROM outpost_outbox WHERE (module, hash, receiver, stream, number) IN \
              (SELECT module, hash, receiver, stream, number FROM outpost_outbox WHERE ",
             selected!(),
-            " LIMIT $6)"
+            " AND at_ms <= $6 LIMIT $7)"
         );
         let mut total = 0;
         loop {
-            let deleted = self.update(DISCARD, [filter.values(), vec![CHUNK.into()]].concat()).await?;
+            let deleted = self.update(DISCARD, [filter.values(), vec![until.into(), CHUNK.into()]].concat()).await?;
             total += deleted;
-            if deleted < CHUNK as u64 {
+            // A short chunk is not the last one if deliveries have deleted some of its entries meanwhile.
+            if deleted == 0 {
                 return Ok(total);
             }
         }

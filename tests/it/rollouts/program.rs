@@ -135,9 +135,9 @@ impl<T: Balance> KeyedAccount for Accounts<T> {
     }
 }
 
-/// All releases share one generated server, so a method has to play absent.
+/// All releases share one generated server, so a method has to play absent. tonic gives that status no message.
 fn check_presence(method: Method) -> Result<(), Status> {
-    if method == Method::Absent { Err(Status::unimplemented("this release lacks the method")) } else { Ok(()) }
+    if method == Method::Absent { Err(Status::unimplemented("")) } else { Ok(()) }
 }
 
 fn accounts<T: Balance>(release: Release) -> Module {

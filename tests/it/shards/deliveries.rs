@@ -36,18 +36,89 @@ async fn has_run(stage: &Stage, script: &Script, count: usize) {
     .await;
 }
 
-/// An old node returns this code during a canary release.
+/// An old node returns UNIMPLEMENTED during a canary release.
 #[tokio::test]
-async fn unimplemented_costs_no_attempt() {
+async fn missing_method_costs_no_attempt() {
     let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "1")).await;
-    let event = ending(Ending::Unimplemented, append("bob", "event", Via::Event));
-    let reminder = ending(Ending::Unimplemented, append("ada", "reminder", Via::Reminder));
+    let event = ending(Ending::Missing, append("bob", "event", Via::Event));
+    let reminder = ending(Ending::Missing, append("ada", "reminder", Via::Reminder));
     actors.run(send("ada", vec![event.clone(), reminder.clone()])).await.unwrap();
     has_run(&stage, &event, 2).await;
     has_run(&stage, &reminder, 2).await;
     stage.is_healed.store(true, SeqCst);
     cluster.advance(HOUR).await;
     assert_eq!([log_of(&cluster, "bob").await, log_of(&cluster, "ada").await], [["event"], ["reminder"]]);
+}
+
+/// Sends an event and a reminder that end like this, and checks that each is a dead letter after two runs.
+async fn uses_up_its_attempts(end: Ending) {
+    let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "2").set("delivery.timeout", "500ms")).await;
+    stage.latch.shut(true);
+    let event = ending(end, append("bob", "event", Via::Event));
+    let reminder = ending(end, append("ada", "reminder", Via::Reminder));
+    actors.run(send("ada", vec![event.clone(), reminder.clone()])).await.unwrap();
+    listed(&cluster, "actor", |list| list.deliveries.iter().filter(|it| it.is_dead_letter).count() == 2).await;
+    assert_eq!([stage.runs(&event), stage.runs(&reminder)], [2, 2]);
+
+    // A method that was still running would commit now, and before these reads.
+    stage.latch.shut(false);
+    assert_eq!([log_of(&cluster, "bob").await.len(), log_of(&cluster, "ada").await.len()], [0, 0]);
+}
+
+#[tokio::test]
+async fn method_that_returns_unimplemented_uses_up_its_attempts() {
+    uses_up_its_attempts(Ending::Unimplemented).await;
+}
+
+#[tokio::test]
+async fn method_that_hangs_is_cancelled_at_the_timeout() {
+    uses_up_its_attempts(Ending::Wait).await;
+}
+
+#[tokio::test]
+async fn moves_during_a_slow_reminder_count_as_neither_attempts_nor_crashes() {
+    let (cluster, actors, stage) =
+        start(with_store(2).set("delivery.attempts", "1").set("cluster.seal_timeout", "2s")).await;
+    cluster.move_module("actor", "n1").await;
+    stage.latch.shut(true);
+    let slow = ending(Ending::Wait, append("ada", "slow", Via::Reminder));
+    actors.run(send("ada", vec![slow.clone()])).await.unwrap();
+    for (runs, node) in [(1, "n2"), (2, "n1")] {
+        has_run(&stage, &slow, runs).await;
+        cluster.move_module("actor", node).await;
+    }
+    stage.latch.shut(false);
+    cluster.idle().await;
+    assert_eq!(log_of(&cluster, "ada").await, ["slow"]);
+}
+
+#[tokio::test]
+async fn discarded_calls_behind_a_running_one_never_start() {
+    let (cluster, actors, stage) = start(nodes(1)).await;
+    stage.latch.shut(true);
+    let second = append("bob", "second", Via::Call);
+    let sends = vec![ending(Ending::Wait, append("bob", "first", Via::Call)), second.clone()];
+    actors.run(send("ada", sends)).await.unwrap();
+    stage.latch.reached(1).await;
+    let filter = DeliveryFilter { name: "/script.v1.Actor/Run".to_owned(), ..DeliveryFilter::default() };
+    assert_eq!(change_deliveries(&cluster, "actor", Action::DiscardPending, filter).await, 2);
+    stage.latch.shut(false);
+    cluster.idle().await;
+    assert_eq!(stage.runs(&second), 0);
+    assert_eq!(log_of(&cluster, "bob").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn discard_skips_one_firing_of_a_periodic_reminder() {
+    let (cluster, actors, stage) = start(nodes(1)).await;
+    let hourly = Script { every_ms: 3_600_000, ..ending(Ending::Error, append("ada", "tick", Via::Reminder)) };
+    actors.run(send("ada", vec![hourly])).await.unwrap();
+    cluster.advance(HOUR).await;
+    let filter = DeliveryFilter { name: "tick".to_owned(), ..DeliveryFilter::default() };
+    assert_eq!(change_deliveries(&cluster, "actor", Action::DiscardPending, filter).await, 1);
+    stage.is_healed.store(true, SeqCst);
+    cluster.advance(HOUR).await;
+    assert_eq!(log_of(&cluster, "ada").await, ["tick"]);
 }
 
 #[tokio::test]

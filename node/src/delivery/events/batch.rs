@@ -48,6 +48,8 @@ pub(super) struct Batch {
     dispatcher: Arc<Dispatcher>,
     permit: Permit,
     entries: Vec<Arc<Entry>>,
+    /// The revision of the outbox that the entries are from.
+    revision: u64,
     /// The results that the store does not have yet.
     reports: Vec<Report>,
     delivered: u64,
@@ -56,14 +58,27 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(dispatcher: Arc<Dispatcher>, permit: Permit, entries: Vec<Arc<Entry>>) -> Self {
+        let revision = dispatcher.revision();
         // A batch that is cut off leaves its stream to the store.
-        Self { dispatcher, permit, entries, reports: Vec::new(), delivered: 0, rest: Rest::Retry(STORE_RETRY) }
+        Self {
+            dispatcher,
+            permit,
+            entries,
+            revision,
+            reports: Vec::new(),
+            delivered: 0,
+            rest: Rest::Retry(STORE_RETRY),
+        }
     }
 
     pub(super) async fn run(mut self) {
         let mut delivered = 0;
         let mut rest = Rest::Nothing;
         for entry in self.entries.clone() {
+            if self.is_stale() {
+                rest = Rest::Retry(Duration::ZERO);
+                break;
+            }
             match self.deliver(&entry).await {
                 Rest::Nothing => delivered += 1,
                 blocked => rest = blocked,
@@ -78,6 +93,11 @@ impl Batch {
         }
     }
 
+    /// Returns whether an operator may have discarded the entries.
+    fn is_stale(&self) -> bool {
+        self.dispatcher.revision() != self.revision
+    }
+
     async fn deliver(&mut self, entry: &Entry) -> Rest {
         let dispatcher = Arc::clone(&self.dispatcher);
         let engine = &dispatcher.engine;
@@ -87,7 +107,8 @@ impl Batch {
         // The batch keeps its permit meanwhile. So a receiver that is down gets few calls, and the store gets no reads.
         for failures in 1..tries {
             let Outcome::Postponed(attempts, _) = &outcome else { break };
-            if timeout(POSTPONED.delay(failures), engine.context.draining()).await.is_ok() {
+            if timeout(POSTPONED.delay(failures), engine.context.draining()).await.is_ok() || delivery.batch.is_stale()
+            {
                 break;
             }
             outcome = engine.attempt(&mut delivery, attempts.clone()).await;
@@ -192,9 +213,8 @@ impl Delivery for EntryDelivery<'_> {
         let status = call.send(&engine.context, channel, "delivery").await;
 
         // A method may have passed on the headers of its own calls, so the nonce must match.
-        let nonce = MetadataValue::from(id.nonce);
-        self.is_deleted = status.metadata().get(headers::TAKEN) == Some(&nonce);
-        if self.is_deleted || status.metadata().get(headers::COMMITTED) == Some(&nonce) {
+        self.is_deleted = status.metadata().get(headers::TAKEN) == Some(&id.nonce.into());
+        if self.is_deleted {
             return Ok(());
         }
         call::result(&status)

@@ -172,13 +172,20 @@ impl Lanes {
         lane.change(hash, |bucket| bucket.scan_at(now, Some(sent_at)));
     }
 
-    /// Takes a summary of all that the store has for the shard. Each bucket is then scanned.
-    pub(super) fn surveyed(&mut self, buckets: &[BucketSummary], now: Tick) {
+    /// Leaves all entries to the store, since somebody else may have changed them.
+    pub(super) fn forget(&mut self, now: Tick) {
         for lane in self.lanes.values_mut() {
-            lane.waiting = 0;
             for hash in lane.buckets.keys().copied().collect::<Vec<_>>() {
                 lane.change(hash, |bucket| bucket.forget(now));
             }
+        }
+    }
+
+    /// Takes a summary of all that the store has for the shard. Each bucket is then scanned.
+    pub(super) fn surveyed(&mut self, buckets: &[BucketSummary], now: Tick) {
+        self.forget(now);
+        for lane in self.lanes.values_mut() {
+            lane.waiting = 0;
         }
         for summary in buckets {
             self.next_number = self.next_number.max(summary.last_number.saturating_add(1));

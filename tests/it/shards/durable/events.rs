@@ -426,3 +426,58 @@ async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
     post.cluster.idle().await;
     assert_eq!(post.sunk("ada").await, 1);
 }
+
+/// A subscriber without entities, which counts each note and refuses it.
+struct Lockout(outpost::DurableMap<i64>);
+
+#[tonic::async_trait]
+impl post::v1::journal_server::Journal for Lockout {
+    async fn on_note(&self, request: Request<Note>) -> Result<tonic::Response<()>, Status> {
+        let counted = self.0.try_change(&request.get_ref().key, |count| {
+            *count += 1;
+            Err(outpost::commit_anyway(Status::unauthenticated("wrong password")))
+        });
+        counted.await.map(tonic::Response::new)
+    }
+
+    async fn hold(&self, _: Request<post::v1::Switch>) -> Result<tonic::Response<post::v1::Last>, Status> {
+        Ok(tonic::Response::new(post::v1::Last { number: self.0.read("ada", |count| *count).await? }))
+    }
+}
+
+#[tokio::test]
+async fn error_that_a_map_has_committed_ends_the_delivery() {
+    let engine = Engine::sqlite();
+    let post = Post::of(engine.nodes(2), |_| {
+        let new = async |map| Ok::<_, outpost::BoxError>(post::v1::journal_server::JournalServer::new(Lockout(map)));
+        app(post::lone_source()).add(Module::new("journal", new).public_methods(["Hold"]))
+    })
+    .await;
+    let journal: JournalHandle = post.cluster.handle("n1");
+    // The sender's shard is on one of these nodes, so both a local and a remote delivery are made.
+    for (count, node) in [(1, "n1"), (2, "n2")] {
+        post.cluster.move_module("journal", node).await;
+        post.publish("ada", 1).await;
+        post.cluster.idle().await;
+        assert_eq!(journal.hold(post::v1::Switch::default()).await.unwrap().get_ref().number, count);
+    }
+    assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn call_that_keeps_losing_the_node_of_its_receiver_becomes_a_dead_letter() {
+    let engine = Engine::sqlite();
+    let mut post = Post::start(engine.nodes(2).voters(1)).await;
+    post.cluster.apply("[module.source]\npin = { node = 'n1', reason = 'a test' }\n[module.journal]\nkind = 'exclusive'\npin = { node = 'n2', reason = 'a test' }").await;
+    post.desk.latch.shut(true);
+    post.publish("ada", 1).await;
+    for attempts in 1..=3 {
+        post.desk.latch.reached(attempts).await;
+        post.cluster.kill("n2");
+        post.cluster.restart("n2").await;
+    }
+    let list = listed(&post.cluster, "source", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
+    assert_eq!(list.deliveries[0].attempts, 3);
+    assert!(list.deliveries[0].error.contains("crashes"), "{list:?}");
+}

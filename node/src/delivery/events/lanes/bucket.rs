@@ -18,6 +18,8 @@ use crate::{
 const MAX_INBOX: usize = 16 << 10;
 /// The delay before a failed read is retried.
 const READ_RETRY: Duration = Duration::from_secs(1);
+/// The delay before a new dead letter is read again. The commit of its last attempt may still arrive, and delete it.
+const RECHECK: Duration = Duration::from_secs(30);
 
 type Stream = Vec<u8>;
 
@@ -33,6 +35,8 @@ pub(super) struct Bucket {
     unfinished: BTreeSet<Stream>,
     scan: Option<Scan>,
     next_scan: Option<Tick>,
+    /// The time of one more scan, which the latest dead letter has asked for.
+    recheck: Option<Tick>,
     /// The time of the oldest entry that waits for the next scan.
     oldest_stored: Option<Timestamp>,
     pub(super) dead_letters: u64,
@@ -174,6 +178,7 @@ impl Bucket {
             Rest::DeadLetter => {
                 // A scan that is in progress may or may not count it. The next one has the right number.
                 self.dead_letters += 1;
+                self.recheck = Some(now + RECHECK);
                 self.scan_at(now, None);
             }
         }
@@ -224,9 +229,14 @@ impl Bucket {
                 }
             }
         }
-        match cut_stream {
-            Some(after) => self.scan = Some(Scan { after, next_page: Some(now), ..scan }),
-            None => self.dead_letters = scan.dead_letters,
+        if let Some(after) = cut_stream {
+            self.scan = Some(Scan { after, next_page: Some(now), ..scan });
+            return;
+        }
+        self.dead_letters = scan.dead_letters;
+        match self.recheck {
+            Some(at) if at > now && self.dead_letters > 0 => self.scan_at(at, None),
+            _ => self.recheck = None,
         }
     }
 }

@@ -97,6 +97,21 @@ fn hanging_stream_and_dead_letter_block_only_their_own_entries() {
 }
 
 #[test]
+fn dead_letter_that_a_late_commit_deletes_stops_blocking_its_stream() {
+    let mut outbox = Outbox::new(4, 1 << 20);
+    outbox.send(7, 0);
+    outbox.send(7, 0);
+    assert!(outbox.begin());
+    outbox.end(0, Rest::DeadLetter);
+    outbox.drain(0);
+    outbox.stored.pop_first();
+    outbox.now += Duration::from_secs(60);
+    outbox.drain(0);
+    assert_eq!(outbox.delivered, [(0, 1)]);
+    assert_eq!(outbox.lanes.describe(outbox.now, Timestamp::MIN)[0].dead_letters, 0);
+}
+
+#[test]
 fn stuck_lane_keeps_its_memory_limit() {
     let mut outbox = Outbox::new(2, 4096);
     for hash in 0..10_000 {
