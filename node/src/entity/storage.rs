@@ -6,10 +6,12 @@
 use std::{
     fmt::Display,
     panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use outpost_proto::shard::Key;
 use prost::Message as _;
 use tokio::{
@@ -30,7 +32,7 @@ use crate::{
     context::{CallContext, error::CallError, panics::panic_text},
     delivery::{
         call::Call,
-        events::Dispatcher,
+        events::{Dispatcher, StagedEntries},
         reminders::reminder::{SavedReminders, wanted_from},
     },
     module::Context,
@@ -157,16 +159,21 @@ impl Storage {
 
     /// Commits a change with the calls that it has `sent`. Returns `false` if the store has left it out, since the event that
     /// caused it has been delivered before.
-    pub(super) async fn save(&self, mut change: Change, sent: Vec<Call>) -> Result<bool, CallError> {
-        let key = change.key.clone();
+    pub(super) fn save(&self, mut change: Change, sent: Vec<Call>) -> impl Future<Output = Result<bool, CallError>> {
         let mut staged = None;
         if let Some(dispatcher) = &self.dispatcher
             && !sent.is_empty()
         {
-            change.sent.clone_from(&staged.insert(dispatcher.stage(&key, sent)).entries);
+            change.sent.clone_from(&staged.insert(dispatcher.stage(&change.key, sent)).entries);
         }
-        let saved =
-            self.request(|| info_span!("store.save"), async { self.explain(self.rows.save(change).await).await });
+        // This function is not `async`, so that its future holds a pointer and not the whole change.
+        self.commit(Arc::new(change), staged)
+    }
+
+    async fn commit(&self, change: Arc<Change>, mut staged: Option<StagedEntries<'_>>) -> Result<bool, CallError> {
+        let key = change.key.clone();
+        let save = pin!(async { self.explain(self.rows.save(change).await).await });
+        let saved = self.request(|| info_span!("store.save"), save);
         let is_applied = saved.await.map_err(|error| {
             self.health.failed(&key, Access::Save, &error);
             CallError::NotSaved { module: self.context.module().clone() }
@@ -181,7 +188,9 @@ impl Storage {
     /// Names the owner that has fenced this one off. The check also reports it, and restarts an instance that serves.
     async fn explain<R>(&self, result: Result<R, StoreError>) -> Result<R, BoxError> {
         if matches!(result, Err(StoreError::Fenced)) {
-            self.context.fence().check(self.rows.stored_token().await?.as_deref())?;
+            // The future is boxed, so that a save does not carry its size.
+            let token = self.rows.stored_token().boxed().await?;
+            self.context.fence().check(token.as_deref())?;
         }
         Ok(result?)
     }

@@ -80,9 +80,9 @@ impl ShardStore {
     /// Commits a change. Returns `false` if the entry that has made its call has gone, so that the store has left it out.
     ///
     /// After [`StoreError::Away`], or if the future is dropped, the next load tells whether it has arrived.
-    pub(crate) async fn save(&self, change: Change) -> Result<bool, StoreError> {
+    pub(crate) async fn save(&self, change: Arc<Change>) -> Result<bool, StoreError> {
         let bytes = change.size();
-        self.write(Duration::ZERO, Write { change: Some(Arc::new(change)), ..Write::default() }, bytes).await
+        self.write(Duration::ZERO, Write { change: Some(change), ..Write::default() }, bytes).await
     }
 
     /// Commits news of entries of the outbox. They wait for `linger` to join a commit that is made anyway.

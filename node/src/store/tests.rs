@@ -108,9 +108,9 @@ async fn owner(node: &Arc<NodeStore>, epoch: u64) -> ShardStore {
 async fn save_that_was_given_up_can_not_arrive_after_the_next_load() {
     with_store(async |node, engine| {
         let shard = owner(node, 1).await;
-        shard.save(change("first")).await.unwrap();
+        shard.save(change("first").into()).await.unwrap();
         tokio::select! {
-            saved = shard.save(change("late")) => panic!("{saved:?}"),
+            saved = shard.save(change("late").into()) => panic!("{saved:?}"),
             () = engine.has_withheld.notified() => {}
         }
         assert_eq!(shard.load(&Key::new("ada")).await.unwrap(), row("first"));
@@ -128,7 +128,7 @@ async fn former_owner_writes_nothing_in_a_batch_that_it_shares_with_its_successo
     with_store(async |node, _| {
         let former = owner(node, 1).await;
         let present = owner(node, 2).await;
-        let saved = tokio::join!(present.save(change("present")), former.save(change("former")));
+        let saved = tokio::join!(present.save(change("present").into()), former.save(change("former").into()));
         assert_eq!(saved, (Ok(true), Err(StoreError::Fenced)));
         assert_eq!(present.load(&Key::new("ada")).await.unwrap(), row("present"));
     })

@@ -2,7 +2,8 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use http::{HeaderMap, HeaderValue};
+use futures_util::FutureExt as _;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{
     delivery::{Attempts, DeliveryKind},
     keys::metadata as keys,
@@ -19,7 +20,7 @@ use super::{
 use crate::{
     context::headers,
     delivery::{
-        attempt::{Delivery, Details, Failure},
+        attempt::{self, Delivery, Details, Failure},
         attempts::{self, Outcome},
         call::{self, SavedCall},
     },
@@ -146,12 +147,17 @@ impl Batch {
         self.reports.push(Report { id: entry.id.clone(), attempts: Some(attempts.clone()) });
     }
 
-    /// Waits through any failure of the store. Without the reports, the calls would be repeated again and again.
     async fn save_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
-        let reports: Arc<[Report]> = mem::take(&mut self.reports).into();
-        if reports.is_empty() {
+        if self.reports.is_empty() {
             return Ok(());
         }
+        // A durable receiver needs no report. The future is boxed, so that its batches do not carry its size.
+        self.write_reports(linger).boxed().await
+    }
+
+    /// Waits through any failure of the store. Without the reports, the calls would be repeated again and again.
+    async fn write_reports(&mut self, linger: Duration) -> Result<(), StoreError> {
+        let reports: Arc<[Report]> = mem::take(&mut self.reports).into();
         while let Err(error) = self.dispatcher.rows.report(Arc::clone(&reports), linger).await {
             self.show(&format!("the store can't save the result of a call: {error}"));
             if timeout(STORE_RETRY, self.dispatcher.engine.context.draining()).await.is_ok() {
@@ -206,7 +212,8 @@ impl Delivery for EntryDelivery<'_> {
         let mut metadata = MetadataMap::new();
         metadata.insert_bin(headers::ENTRY, MetadataValue::from_bytes(&id.encode_to_vec()));
         let mut extra: HeaderMap = metadata.into_headers();
-        extra.insert(keys::IDEMPOTENCY_KEY, HeaderValue::try_from(id.idempotency_key()).expect("it is ASCII"));
+        let key = attempt::idempotency_key(call_id).expect("the call id of an attempt has one");
+        extra.insert(HeaderName::from_static(keys::IDEMPOTENCY_KEY), HeaderValue::try_from(key).expect("it is ASCII"));
 
         let Dispatcher { engine, channel, .. } = &*self.batch.dispatcher;
         let call = SavedCall { method: &id.method, request, trace, call_id, timeout, headers: extra };

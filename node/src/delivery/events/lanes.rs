@@ -48,7 +48,8 @@ pub(super) struct Lanes {
 
 #[derive(Debug, Default)]
 struct Lane {
-    buckets: BTreeMap<u16, Bucket>,
+    /// Buckets come and go with each event, and the map shifts its values each time. So they are boxed.
+    buckets: BTreeMap<u16, Box<Bucket>>,
     healthy: BucketQueue,
     troubled: BucketQueue,
     /// The bytes of the entries in the inboxes.
@@ -105,18 +106,25 @@ impl Lane {
 
     /// Changes a bucket, and keeps the queues and the byte count in step with it.
     fn change<T>(&mut self, hash: u16, change: impl FnOnce(&mut Bucket) -> T) -> T {
-        let mut bucket = self.buckets.remove(&hash).unwrap_or_default();
-        if let Some(at) = bucket.due() {
-            self.queue(bucket.is_troubled).waiting.remove(&(at, hash));
-        }
+        let Self { buckets, healthy, troubled, .. } = self;
+        let bucket = buckets.entry(hash).or_default();
+        let before = (bucket.due(), bucket.is_troubled);
         self.bytes -= bucket.bytes();
-        let changed = change(&mut bucket);
+        let changed = change(bucket);
         self.bytes += bucket.bytes();
-        if let Some(at) = bucket.due() {
-            self.queue(bucket.is_troubled).waiting.insert((at, hash));
+        let after = (bucket.due(), bucket.is_troubled);
+        if before != after {
+            if let (Some(at), is_troubled) = before {
+                let queue = if is_troubled { &mut *troubled } else { &mut *healthy };
+                queue.waiting.remove(&(at, hash));
+            }
+            if let (Some(at), is_troubled) = after {
+                let queue = if is_troubled { troubled } else { healthy };
+                queue.waiting.insert((at, hash));
+            }
         }
-        if !bucket.is_empty() {
-            self.buckets.insert(hash, bucket);
+        if bucket.is_empty() {
+            buckets.remove(&hash);
         }
         if self.buckets.is_empty() {
             self.waiting = 0;
@@ -256,7 +264,7 @@ impl Lanes {
     pub(super) fn describe(&self, now: Tick, time: Timestamp) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (receiver, lane) in &self.lanes {
-            let oldest = lane.buckets.values().filter_map(Bucket::oldest).min();
+            let oldest = lane.buckets.values().filter_map(|bucket| bucket.oldest()).min();
             let next = if lane.running() > 0 { Some(now) } else { lane.next(usize::MAX).map(|(at, _)| at) };
             backlogs.push(Backlog {
                 kind: DeliveryKind::Call.as_str().to_owned(),
