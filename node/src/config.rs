@@ -948,7 +948,7 @@ fn with_near_key(problem: &str, unknown: &[String]) -> String {
     };
     let mut names = unknown.iter().map(|key| key.rsplit('.').next().unwrap_or_default());
     match names.find(|name| strsim::jaro_winkler(name, missing) > 0.8) {
-        Some(near) => format!("`{missing}` is missing, and there is no key `{near}`; did you mean `{missing}`?"),
+        Some(near) => format!("`{missing}` is missing, and `{near}` is an unknown key; did you mean `{missing}`?"),
         None => format!("{problem}; set it in the file, by `--set`, or in the environment"),
     }
 }
@@ -993,7 +993,7 @@ mod tests {
     #[test]
     fn missing_field_names_the_key_that_was_probably_meant() {
         let problem = |unknown: &str| with_near_key("missing field `peak`", &[unknown.to_owned()]);
-        assert_eq!(problem("hours.peek"), "`peak` is missing, and there is no key `peek`; did you mean `peak`?");
+        assert_eq!(problem("hours.peek"), "`peak` is missing, and `peek` is an unknown key; did you mean `peak`?");
         assert!(problem("colour").starts_with("missing field `peak`; set it"));
     }
 }

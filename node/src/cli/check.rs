@@ -64,7 +64,7 @@ pub(super) enum CheckError {
     Invalid { path: PathBuf, error: BoxError },
     #[error("{0} is over; choose the day by which the violations will be gone")]
     DayIsOver(Day),
-    #[error("{} has a baseline already, which may only shrink; mend the new violations", .0.display())]
+    #[error("{} has a baseline already, which may only shrink; fix the new violations", .0.display())]
     HasBaseline(PathBuf),
     /// The date of the system clock can't be parsed.
     #[error(transparent)]

@@ -116,7 +116,7 @@ impl Settings {
         }
         if cluster.listen.address().ip().is_unspecified() && cluster.advertise.is_none() {
             faults
-                .add("cluster.listen", "is no address that other nodes can connect to; set `cluster.advertise` to one");
+                .add("cluster.listen", "is not an address that other nodes can reach; set `cluster.advertise` to one");
         }
         let open = !ingress.listen.is_loopback();
         if open && ingress.tls.is_none() && !ingress.plaintext_beyond_loopback {
@@ -149,7 +149,7 @@ impl Settings {
         if !checkpoints.url.is_empty() && Url::parse(&checkpoints.url).is_err() {
             faults.add(
                 "checkpoints.url",
-                "is no URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"",
+                "is not a valid URL; write \"file:///var/lib/shop/checkpoints\" or \"s3://bucket/prefix\"",
             );
         }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&log.filter) {
@@ -186,7 +186,7 @@ fn check_cluster(cluster: &ClusterSettings, faults: &mut Faults) {
     }
     for seed in &cluster.seeds {
         if let Err(error) = Seed::parse(seed) {
-            faults.add("cluster.seeds", &format!("`{seed}` is no seed: {error}"));
+            faults.add("cluster.seeds", &format!("`{seed}` is not a valid seed: {error}"));
         }
     }
     let voters: BTreeSet<_> = cluster.initial_voters.iter().collect();
