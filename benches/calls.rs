@@ -25,7 +25,7 @@ use std::{
 
 use cpu_time::ProcessTime;
 use outpost::{
-    Node, Sources,
+    ConfigSources, Node,
     measure::{LeasedGate, PolicyFixture},
 };
 use outpost_tests::{
@@ -65,7 +65,7 @@ fn main() {
 }
 
 async fn echo_node() -> Node {
-    echo_app(Echo::default()).start(&Sources::on_free_ports()).await.expect("a node")
+    echo_app(Echo::default()).start(&ConfigSources::on_free_ports()).await.expect("a node")
 }
 
 /// Returns the process's CPU time of one call, in nanoseconds. Each call sends the payload of the previous answer, so
@@ -75,11 +75,11 @@ where
     F: Future<Output = Result<Response<Answer>, Status>>,
 {
     let mut ask = ask(BYTES);
-    let begun = ProcessTime::now();
+    let started = ProcessTime::now();
     for _ in 0..calls {
         ask.payload = black_box(call(std::mem::take(&mut ask)).await).expect("an answer").into_inner().payload;
     }
-    begun.elapsed().as_nanos() as f64 / f64::from(calls)
+    started.elapsed().as_nanos() as f64 / f64::from(calls)
 }
 
 /// Compares a handle's call of a local module with the plain call and with tonic on loopback.
@@ -149,8 +149,8 @@ fn local(rounds: usize) {
         before.elapsed().as_nanos() as f64 / f64::from(TIMES)
     }));
     println!("Of that, {passing:.1} ns are the gate: to let a call in, to look at the lease twice, to count it out.");
-    let folder = tempfile::tempdir().expect("a folder for a policy");
-    let policed = PolicyFixture::by_a_file_in(folder.path()).expect("a good policy");
+    let dir = tempfile::tempdir().expect("a folder for a policy");
+    let policed = PolicyFixture::by_a_file_in(dir.path()).expect("a good policy");
     let asking = median((0..rounds).map(|_| {
         const TIMES: u32 = 10_000_000;
         let before = ProcessTime::now();
@@ -159,7 +159,7 @@ fn local(rounds: usize) {
         }
         before.elapsed().as_nanos() as f64 / f64::from(TIMES)
     }));
-    println!("Where `callers.policy` is set, to ask it takes {asking:.1} ns more.");
+    println!("Where `auth.policy` is set, to ask it takes {asking:.1} ns more.");
     runtime(2).block_on(two_threads(rounds));
 }
 
@@ -192,10 +192,10 @@ where
     F: Future<Output = Result<Response<Answer>, Status>> + Send + 'static,
 {
     const CALLS: u32 = 1_000_000;
-    let begun = Instant::now();
+    let started = Instant::now();
     let calling: JoinSet<f64> = (0..tasks).map(|_| cpu_of(CALLS, call)).collect();
     calling.join_all().await;
-    f64::from(CALLS) * tasks as f64 / begun.elapsed().as_secs_f64()
+    f64::from(CALLS) * tasks as f64 / started.elapsed().as_secs_f64()
 }
 
 /// Measures how long the shop takes to start, and how much memory it uses while nobody calls.
@@ -204,7 +204,7 @@ fn idle(rounds: usize) {
     let mut starts = Vec::new();
     let mut sizes = Vec::new();
     for _ in 0..rounds {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut command = Command::new(&shop);
         let listen = ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"];
         command.args(listen).stderr(Stdio::piped());
@@ -213,7 +213,7 @@ fn idle(rounds: usize) {
         // The line is written once the ingress accepts connections.
         let serving = log.lines().map_while(Result::ok).any(|line| line.contains("serving"));
         assert!(serving, "the shop ended without serving");
-        starts.push(begun.elapsed().as_secs_f64() * 1e3);
+        starts.push(started.elapsed().as_secs_f64() * 1e3);
         sizes.push(process.resident_kib() as f64 / 1024.0);
     }
     println!("\n### The shop, idle\n\n| start to serving, ms | resident, MiB |\n|---|---|");

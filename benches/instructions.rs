@@ -25,7 +25,7 @@ use std::{
 };
 
 use outpost::{
-    Sources,
+    ConfigSources,
     measure::{Frames, Host, LeasedGate, PolicyFixture, Routes},
 };
 use outpost_tests::{
@@ -108,7 +108,7 @@ const PIECES: [Piece; 9] = [
         times: 10_000,
         prepare: link_call,
     },
-    Piece { name: "link-answer", what: "its answer: written, and read", times: 10_000, prepare: link_answer },
+    Piece { name: "link-response", what: "its answer: written, and read", times: 10_000, prepare: link_response },
 ];
 
 fn main() -> ExitCode {
@@ -185,7 +185,7 @@ fn do_as_counted(run: &mut dyn FnMut(u32), times: u32) {
 /// The tools that count instructions.
 struct Tools {
     valgrind: String,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Tools {
@@ -197,8 +197,8 @@ impl Tools {
             _ => format!("valgrind: {error}"),
         })?;
         let valgrind = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-        let folder = tempfile::tempdir().map_err(|error| format!("a folder for what is counted: {error}"))?;
-        Ok(Self { valgrind, folder })
+        let dir = tempfile::tempdir().map_err(|error| format!("a folder for what is counted: {error}"))?;
+        Ok(Self { valgrind, dir })
     }
 
     /// Returns the facts that counts depend on.
@@ -210,8 +210,8 @@ impl Tools {
 
     /// Counts the instructions of `times` runs of a piece, including the setup of the first run.
     fn count(&self, piece: &Piece, times: u32) -> Result<u64, String> {
-        let log = self.folder.path().join("log");
-        let counts = self.folder.path().join("counts");
+        let log = self.dir.path().join("log");
+        let counts = self.dir.path().join("counts");
         let ended = Command::new("valgrind")
             .arg("--tool=callgrind")
             .arg("--toggle-collect=*do_as_counted*")
@@ -328,11 +328,11 @@ fn call<F: Future<Output = Result<Response<Answer>, Status>>>(times: u32, call: 
     let mut ask = ask(BYTES);
     for _ in 0..times {
         // The future is polled in place, as `await` does. `now_or_never` copies it unless the compiler inlines that method.
-        let Poll::Ready(answer) = pin!(call(std::mem::take(&mut ask))).poll(&mut Context::from_waker(Waker::noop()))
+        let Poll::Ready(response) = pin!(call(std::mem::take(&mut ask))).poll(&mut Context::from_waker(Waker::noop()))
         else {
             panic!("an echo does not wait")
         };
-        ask.payload = black_box(answer).expect("an echo does not fail").into_inner().payload;
+        ask.payload = black_box(response).expect("an echo does not fail").into_inner().payload;
     }
 }
 
@@ -344,7 +344,7 @@ fn plain() -> Run {
 fn local(app: outpost::App) -> Run {
     // The runtime has one thread, which does nothing else until the calls are over.
     let runtime = runtime(1);
-    let node = runtime.block_on(app.start(&Sources::on_free_ports())).expect("a node");
+    let node = runtime.block_on(app.start(&ConfigSources::on_free_ports())).expect("a node");
     let handle: RelayHandle = node.handle().expect("the module");
     Box::new(move |times| {
         let _context = runtime.enter();
@@ -356,15 +356,15 @@ fn local(app: outpost::App) -> Run {
 
 fn remote() -> Run {
     let runtime = runtime(1);
-    let node = runtime.block_on(echo_app(Echo::default()).start(&Sources::on_free_ports())).expect("a node");
+    let node = runtime.block_on(echo_app(Echo::default()).start(&ConfigSources::on_free_ports())).expect("a node");
     let mut host = Host::of(&node);
     Box::new(move |times| {
         let _context = runtime.enter();
         let _runs = &node;
         let mut ask = ask(BYTES);
         for _ in 0..times {
-            let answer: Answer = host.call(PATH, black_box(&ask)).expect("an echo does not wait");
-            ask.payload = black_box(answer).payload;
+            let response: Answer = host.call(PATH, black_box(&ask)).expect("an echo does not wait");
+            ask.payload = black_box(response).payload;
         }
     })
 }
@@ -384,8 +384,8 @@ fn gate() -> Run {
 }
 
 fn policy() -> Run {
-    let folder = tempfile::tempdir().expect("a folder for a policy");
-    let policed = PolicyFixture::by_a_file_in(folder.path()).expect("a good policy");
+    let dir = tempfile::tempdir().expect("a folder for a policy");
+    let policed = PolicyFixture::by_a_file_in(dir.path()).expect("a good policy");
     repeated(move || black_box(&policed).admits())
 }
 
@@ -411,7 +411,7 @@ fn link_call() -> Run {
     repeated(move || black_box(&mut frames).carry_call())
 }
 
-fn link_answer() -> Run {
+fn link_response() -> Run {
     let mut frames = Frames::of(BYTES);
-    repeated(move || black_box(&mut frames).carry_answer())
+    repeated(move || black_box(&mut frames).carry_response_frame())
 }

@@ -1,7 +1,7 @@
 # Builds one package of this workspace as a static program, in an image with nothing else in it.
 #
 #   docker build -f deploy/Dockerfile --build-arg APP=shop -t shop:dev .
-#   docker build -f deploy/Dockerfile --target tool -t outpost:dev .
+#   docker build -f deploy/Dockerfile --target cli -t outpost:dev .
 #
 # Run it from the root of the repository. Dockerfile.prebuilt makes the same images from programs that were built before.
 ARG RUST_VERSION=1.95
@@ -31,7 +31,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     strip --strip-debug --wildcard -N 'GCC_except_table*' -N 'anon.*' -o /out/outpost "target/$target/release/outpost"
 
 # The operator's tool.
-FROM scratch AS tool
+FROM scratch AS cli
 COPY --from=build /out/outpost /outpost
 USER 65532:65532
 ENTRYPOINT ["/outpost"]

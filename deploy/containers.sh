@@ -92,7 +92,7 @@ cp "$trust"/shop-*.pem "$trust"/shop-*.key "$trust"/ca.pem "$trust"/gossip.keys 
 cp "$trust"/deploy.pem "$trust"/deploy.key "$trust"/ca.pem "$work/secret/shop-deploy"
 export OUTPOST_CONTEXTS=$work/contexts.toml
 "$outpost" context set here --node "$network.10:7001" --certificate "$trust/deploy.pem" --key "$trust/deploy.key" \
-  --authorities "$trust/ca.pem" >/dev/null 2>&1
+  --ca "$trust/ca.pem" >/dev/null 2>&1
 
 # A program of before the health listener can't be asked how it is.
 if "$work/programs/shop" config --set health.listen=127.0.0.1:7003 >/dev/null 2>&1; then
@@ -131,7 +131,7 @@ wait_for() { # wait_for WHAT SECONDS COMMAND...
   say "$what: $(seconds "$since") s"
 }
 voters() { # voters COUNT
-  [ "$(inside "$outpost" voters --node "${asked:-$network.10}:7001" -o json 2>/dev/null | jq '[.voters[] | select(.state == "leader" or .state == "follower")] | length')" = "$1" ]
+  [ "$(inside "$outpost" cluster voters --node "${asked:-$network.10}:7001" -o json 2>/dev/null | jq '[.voters[] | select(.state == "leader" or .state == "follower")] | length')" = "$1" ]
 }
 probe() { [ -z "$health" ] || [ "$(inside curl -s -o /dev/null -w '%{http_code}' --max-time 2 "http://$1:7003$2")" = "$3" ]; }
 
@@ -141,7 +141,7 @@ for number in 0 1 2; do
   [ -z "$health" ] || wait_for "shop-$number: /livez and /readyz answer 200" 20 eval "probe $network.1$number /livez 200 && probe $network.1$number /readyz 200"
 done
 inside "$outpost" status >&2
-[ "$(inside "$outpost" nodes -o json | jq -r '[.[].labels.zone] | sort | join("")')" = abc ] || die "zones are not those of the pods' labels"
+[ "$(inside "$outpost" node list -o json | jq -r '[.[].labels.zone] | sort | join("")')" = abc ] || die "zones are not those of the pods' labels"
 
 say "the placement's job"
 mapfile -t lines < <("$CHECKS_PYTHON" "$deploy/check/container.py" "$deploy/kubernetes/placement/placement.yaml" shop-placement job - "$work")
@@ -152,8 +152,8 @@ done
 for turn in first second; do
   pod run --rm --network outpost "${options[@]}" localhost/outpost:here "${after[@]}" >&2 || die "the $turn run of the job failed"
 done
-[ "$(inside "$outpost" modules --where catalog | wc -l)" = 3 ] || die "the placement was not applied"
-versions=$(inside "$outpost" history -o json | jq length)
+[ "$(inside "$outpost" module hosts catalog | wc -l)" = 3 ] || die "the placement was not applied"
+versions=$(inside "$outpost" placement history -o json | jq length)
 say "versions of the placement after two runs of the job: $versions"
 
 [ -n "$exercise" ] || { say "containers: all is well"; exit 0; }
@@ -252,7 +252,7 @@ alone() { # shop-0 answers, and knows nobody who leads
 }
 wait_for "shop-0 says that it is alone" 30 alone
 [ -z "$health" ] || probe "$network.10" /livez 200 || die "shop-0 is not alive without the others"
-if inside "$outpost" rollback 1 --why 'nobody can' --node "$network.10:7001" >/dev/null 2>&1; then die "a minority changed the placement"; fi
+if inside "$outpost" placement rollback 1 --reason 'nobody can' --node "$network.10:7001" >/dev/null 2>&1; then die "a minority changed the placement"; fi
 start 1 "$network.21"
 start 2 "$network.12"
 asked=$network.10
@@ -267,7 +267,7 @@ member() { # its process is asked itself: it is a new member, has joined and vot
   inside "$outpost" status --local --node "$network.22:7001" >/dev/null 2>&1 && asked=$network.22 voters 3 && ready 3
 }
 wait_for "shop-2 is back without its volume, and there are three voters" 120 member
-inside "$outpost" voters >&2
+inside "$outpost" cluster voters >&2
 
 # One more node, and one less.
 "$outpost" ca issue shop-3 --cluster shop --dir "$trust" >/dev/null
@@ -275,7 +275,7 @@ cp "$trust"/shop-3.pem "$trust"/shop-3.key "$work/secret/shop-trust"
 start 3 "$network.13"
 wait_for "a fourth node is ready" 60 ready 4
 pod stop shop-3 >/dev/null
-inside "$outpost" forget shop-3 >&2
+inside "$outpost" node remove shop-3 >&2
 wait_for "three nodes are left" 60 ready 3
 
 # A new key of gossip, in the three steps of docs/security.md.
@@ -300,7 +300,7 @@ wait_for "all nodes have only the new key" 20 keys 1
 wait_for "three nodes are ready" 30 ready 3
 
 # New certificates, with the keys that are there.
-expiries() { inside "$outpost" nodes -o json 2>/dev/null | jq -c '[.[] | select(.state == "ready") | {name, certificate_expires_ms}] | sort_by(.name)'; }
+expiries() { inside "$outpost" node list -o json 2>/dev/null | jq -c '[.[] | select(.state == "ready") | {name, certificate_expires_ms}] | sort_by(.name)'; }
 before=$(expiries)
 renewed() { # every node that is ready shows another certificate than before
   expiries | jq -e --argjson before "$before" 'length == 3 and all(. as $now | $before[] | select(.name == $now.name) | .certificate_expires_ms != $now.certificate_expires_ms)' >/dev/null
@@ -314,7 +314,7 @@ wait_for "three nodes are ready with them" 30 ready 3
 for number in 0 1 2; do pod logs "shop-$number" 2>&1 | grep -i certificate | tail -n 1 >&2 || true; done
 
 # Volumes of most voters are lost for good: a new cluster takes the place of the old one, with its placement.
-inside "$outpost" history show "$(inside "$outpost" history -o json | jq 'map(.version) | max')" >"$work/placement.toml"
+inside "$outpost" placement show "$(inside "$outpost" placement history -o json | jq 'map(.version) | max')" >"$work/placement.toml"
 modules() { inside "$outpost" status --node "$asked:7001" -o json | jq -c '[.modules[] | {name, kind, replicas}] | sort'; }
 before=$(modules)
 for number in 0 1 2; do
@@ -324,7 +324,7 @@ done
 for number in 0 1 2; do start "$number" "$network.1$number"; done
 asked=$network.10
 wait_for "a new cluster is ready" 60 ready 3
-inside "$outpost" apply "$work/placement.toml" --why 'a new cluster' --node "$asked:7001" >&2
+inside "$outpost" placement apply "$work/placement.toml" --reason 'a new cluster' --node "$asked:7001" >&2
 wait_for "it has the placement of the old one" 30 ready 3
 [ "$(modules)" = "$before" ] || die "it is not what it was"
 say "containers: all is well"

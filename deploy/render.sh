@@ -36,4 +36,4 @@ render() { # render OUTPUT ARGUMENT...
 here=$deploy/kubernetes
 render "$here/outpost.yaml" -f "$here/values.yaml" --no-hooks
 render "$here/placement/placement.yaml" -f "$here/values.yaml" -f "$here/placement/values.yaml" \
-  -s templates/tool-config.yaml -s templates/placement.yaml
+  -s templates/cli-config.yaml -s templates/placement.yaml

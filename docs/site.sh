@@ -14,4 +14,4 @@ sed -E 's#\]\(#](docs/#; s#docs/\.\./##' docs/SUMMARY.md >"$site/src/SUMMARY.md"
 # The README links to the list of all pages, which mdBook shows only at the side.
 echo "- [All pages](docs/SUMMARY.md)" >>"$site/src/SUMMARY.md"
 mdbook build "$site"
-python3 -B tests/site.py "$site/book"
+python3 -B tests/e2e/site.py "$site/book"

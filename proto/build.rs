@@ -3,10 +3,10 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "proto/outpost/admin/v1/admin.proto",
-        "proto/outpost/cluster/v1/answers.proto",
+        "proto/outpost/cluster/v1/dedupe.proto",
         "proto/outpost/cluster/v1/cluster.proto",
         "proto/outpost/cluster/v1/link.proto",
-        "proto/outpost/cluster/v1/topics.proto",
+        "proto/outpost/cluster/v1/broadcast.proto",
         "proto/outpost/v1/options.proto",
     ];
     for file in files {
@@ -20,7 +20,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".outpost.cluster.v1.TransferResponse")
         .bytes(".outpost.cluster.v1.MuxCall")
         .bytes(".outpost.cluster.v1.MuxHead")
-        .bytes(".outpost.cluster.v1.MuxAnswer")
+        .bytes(".outpost.cluster.v1.MuxReply")
         .bytes(".outpost.cluster.v1.MuxField")
         .bytes(".outpost.cluster.v1.TopicMessage")
         .message_attribute(".outpost.admin", "#[derive(::serde::Serialize)]")

@@ -4,7 +4,7 @@
 use std::{alloc::System, sync::Arc};
 
 use futures_util::FutureExt as _;
-use outpost::{App, BoxError, Sources};
+use outpost::{App, BoxError, ConfigSources};
 use outpost_tests::v1::{
     Answer, Ask, RelayHandle,
     relay_server::{Relay, RelayServer},
@@ -50,7 +50,7 @@ fn local_call_allocates_no_more_than_a_trait_call() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let factory = || async { Ok::<_, BoxError>(RelayServer::new(Echo)) };
     let app = App::new("echo", "1").module("echo", factory);
-    let node = runtime.block_on(app.start(&Sources::on_free_ports())).unwrap();
+    let node = runtime.block_on(app.start(&ConfigSources::on_free_ports())).unwrap();
     let handle: RelayHandle = node.handle().unwrap();
     let plain: Arc<dyn Relay> = Arc::new(Echo);
 

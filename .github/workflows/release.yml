@@ -8,7 +8,11 @@ permissions:
   contents: read
 
 jobs:
-  tool:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  cli:
+    needs: ci
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -20,7 +24,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: .ci/release tool
+      - run: .ci/release cli
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
@@ -35,7 +39,7 @@ jobs:
           docker push "$image"
 
   publish:
-    needs: tool
+    needs: cli
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -51,12 +55,12 @@ jobs:
           path: target/dist
           merge-multiple: true
       - run: .ci/release chart
-      - name: Join the images under one tag
+      - name: Create the multi-architecture image
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
-      - name: Publish the tool and the chart
+      - name: Publish the CLI and the chart
         run: |
           (cd target/dist && sha256sum ./*gz >SHA256SUMS)
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." target/dist/*

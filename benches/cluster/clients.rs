@@ -28,7 +28,7 @@ pub(crate) struct Call {
     pub(crate) sent: Instant,
     pub(crate) ended: Instant,
     /// The process that answered, or the kind of the failure.
-    pub(crate) answer: Result<i64, String>,
+    pub(crate) response: Result<i64, String>,
 }
 
 /// The number of clients and their pauses.
@@ -87,11 +87,11 @@ async fn work(client: usize, channel: Channel, manner: Manner, calls: Arc<Mutex<
         let mut request = Request::new(ask(BYTES));
         request.set_timeout(manner.deadline);
         let sent = Instant::now();
-        let answer = relay.unary(request).await;
+        let response = relay.unary(request).await;
         let ended = Instant::now();
-        let answer = answer.map(|answer| answer.into_inner().number).map_err(|status| kind(&status));
-        let pause = if answer.is_ok() { manner.pause } else { AFTER_FAILURE };
-        calls.lock().unwrap_or_else(PoisonError::into_inner).push(Call { client, sent, ended, answer });
+        let response = response.map(|response| response.into_inner().number).map_err(|status| kind(&status));
+        let pause = if response.is_ok() { manner.pause } else { AFTER_FAILURE };
+        calls.lock().unwrap_or_else(PoisonError::into_inner).push(Call { client, sent, ended, response });
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -106,18 +106,18 @@ pub(crate) fn kind(status: &Status) -> String {
 
 /// Returns the longest time between two answers to one client. Only gaps that overlap the given interval count.
 pub(crate) fn longest_gap(calls: &[Call], from: Instant, to: Instant) -> Duration {
-    let mut answers: BTreeMap<usize, Vec<Instant>> = BTreeMap::new();
-    for call in calls.iter().filter(|call| call.answer.is_ok()) {
-        answers.entry(call.client).or_default().push(call.ended);
+    let mut responses: BTreeMap<usize, Vec<Instant>> = BTreeMap::new();
+    for call in calls.iter().filter(|call| call.response.is_ok()) {
+        responses.entry(call.client).or_default().push(call.ended);
     }
-    let gaps = answers.values().flat_map(|answers| answers.windows(2));
+    let gaps = responses.values().flat_map(|responses| responses.windows(2));
     gaps.filter(|gap| gap[1] >= from && gap[0] <= to).map(|gap| gap[1] - gap[0]).max().unwrap_or_default()
 }
 
 /// Counts the answers of each process.
-pub(crate) fn answers(calls: &[Call]) -> BTreeMap<i64, usize> {
+pub(crate) fn responses(calls: &[Call]) -> BTreeMap<i64, usize> {
     let mut processes = BTreeMap::new();
-    for process in calls.iter().filter_map(|call| call.answer.as_ref().ok()) {
+    for process in calls.iter().filter_map(|call| call.response.as_ref().ok()) {
         *processes.entry(*process).or_default() += 1;
     }
     processes
@@ -127,7 +127,7 @@ pub(crate) fn answers(calls: &[Call]) -> BTreeMap<i64, usize> {
 pub(crate) fn failures<'a>(calls: impl IntoIterator<Item = &'a Call>) -> BTreeMap<String, usize> {
     let mut kinds = BTreeMap::new();
     for call in calls {
-        if let Err(kind) = &call.answer {
+        if let Err(kind) = &call.response {
             *kinds.entry(kind.clone()).or_default() += 1;
         }
     }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    clients::{Call, Clients, answers, failures, longest_ms, median_ms, shown},
+    clients::{Call, Clients, failures, longest_ms, median_ms, responses, shown},
     new::MANNER,
     nodes::Nodes,
     plan::Plan,
@@ -41,7 +41,7 @@ async fn measure(plan: &Plan, report: &mut Report) {
     let mut frozen = Vec::new();
     for _ in 0..plan.rounds {
         is_called(&clients, nodes.node("node-3").number()).await;
-        let victim = nodes.take("node-3");
+        let victim = nodes.take_node("node-3");
         let at = Instant::now();
         victim.signal(Signal::KILL);
         killed.push(aftermath(&clients, at, KILLED).await);
@@ -97,15 +97,15 @@ async fn measure(plan: &Plan, report: &mut Report) {
 
 /// Waits until the process with this number answers a call.
 async fn is_called(clients: &Clients, number: i64) {
-    let (found, seen) = clients.first(Duration::from_secs(30), |call| call.answer == Ok(number)).await;
-    assert!(found.is_some(), "process {number} was not called; answers by process: {:?}", answers(&seen));
+    let (found, seen) = clients.first(Duration::from_secs(30), |call| call.response == Ok(number)).await;
+    assert!(found.is_some(), "process {number} was not called; answers by process: {:?}", responses(&seen));
 }
 
 /// Collects the calls that end within `time` after a crash.
 async fn aftermath(clients: &Clients, at: Instant, time: Duration) -> Aftermath {
     sleep(time).await;
     let calls: Vec<Call> = clients.take().into_iter().filter(|call| call.ended >= at).collect();
-    let failed: Vec<&Call> = calls.iter().filter(|call| call.answer.is_err()).collect();
+    let failed: Vec<&Call> = calls.iter().filter(|call| call.response.is_err()).collect();
     let last = |moment: fn(&Call) -> Instant| {
         failed.iter().map(|call| moment(call).saturating_duration_since(at)).max().unwrap_or_default()
     };

@@ -7,7 +7,7 @@ mod shards;
 use std::{future::pending, hint::black_box, time::Duration};
 
 use cpu_time::ProcessTime;
-use outpost::Sources;
+use outpost::ConfigSources;
 use outpost_tests::measure::{Process, runtime};
 use tokio::time::{Instant, sleep};
 
@@ -62,7 +62,7 @@ pub(crate) fn idle(what: &str) {
             "actix" => keep((), count, actors::actix(count)).await,
             "ractor" => keep((), count, actors::ractor(count).await).await,
             _ => {
-                let node = app::app(SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
+                let node = app::app(SHARDS).start(&ConfigSources::on_free_ports()).await.expect("it starts");
                 let scores = node.handle().expect("the program has it");
                 keep(node, count, async |number| app::add(&scores, number).await).await;
             }
@@ -83,17 +83,17 @@ async fn time(keys: usize, call: &impl AsyncFn(usize) -> u64) -> f64 {
 }
 
 async fn calls(plan: &Plan, report: &mut Report) {
-    let node = app::app(SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
+    let node = app::app(SHARDS).start(&ConfigSources::on_free_ports()).await.expect("it starts");
     let scores: ScoreHandle = node.handle().expect("it is there");
     let plain: PlainHandle = node.handle().expect("it is there");
     let plain = async |number| plain.add(player(number)).await.expect("an answer").get_ref().points;
     let entity = async |number| app::add(&scores, number).await;
     let read = async |number| scores.get(player(number)).await.expect("an answer").get_ref().points;
-    let unsplit = app::app(1).start(&Sources::on_free_ports()).await.expect("it starts");
+    let unsplit = app::app(1).start(&ConfigSources::on_free_ports()).await.expect("it starts");
     let of_unsplit = unsplit.handle().expect("it is there");
     let in_one_shard = async |number| app::add(&of_unsplit, number).await;
     // The million has a node of its own: the plain module and the actors have only their thousand keys in memory too.
-    let large = app::app(SHARDS).start(&Sources::on_free_ports()).await.expect("it starts");
+    let large = app::app(SHARDS).start(&ConfigSources::on_free_ports()).await.expect("it starts");
     let many = large.handle().expect("it is there");
     let of_million = async |number| app::add(&many, number).await;
     let pass = async || {

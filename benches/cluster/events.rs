@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, Sources};
+use outpost::{App, ConfigSources};
 use outpost_testkit::{TestCluster, nodes, until};
 use outpost_tests::{
     measure::{Process, connect, drive, median, runtime},
@@ -35,10 +35,10 @@ const BACKLOG: usize = 1_000_000;
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("events", "events and one-way calls");
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     runtime(2).block_on(async {
         let server = Postgres::with("").await.expect("PostgreSQL is installed");
-        for engine in [Engine::Sqlite(folder.path()), Engine::Postgres(&server)] {
+        for engine in [Engine::Sqlite(dir.path()), Engine::Postgres(&server)] {
             let mut rows = writes(&engine, plan).await;
             rows.push(latency(&engine).await);
             rows.push(transfers(&engine, plan).await);
@@ -69,7 +69,7 @@ fn batch(key: usize, notes: u32) -> Batch {
 async fn delivered_rate(cluster: &TestCluster, load: impl Future<Output = u32>) -> f64 {
     let began = Instant::now();
     let calls = load.await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     f64::from(calls) / began.elapsed().as_secs_f64()
 }
 
@@ -102,11 +102,11 @@ async fn writes(engine: &Engine<'_>, plan: &Plan) -> Vec<Vec<Cell>> {
         desk.latch.shut(true);
         rounds[6].push(load(CALLERS, 1).await.rate);
         desk.latch.shut(false);
-        cluster.idle().await;
+        cluster.wait_idle().await;
     }
     let row = |work: &str, own: &[f64], other: &[f64], cell: fn(f64) -> Cell| {
-        let [figure, others] = [own, other].map(|rounds| cell(middle(rounds, |it| *it)));
-        vec![work.into(), figure, "without an event".into(), others, hundredths(ratio(own, other, |it| *it))]
+        let [metric, others] = [own, other].map(|rounds| cell(middle(rounds, |it| *it)));
+        vec![work.into(), metric, "without an event".into(), others, hundredths(ratio(own, other, |it| *it))]
     };
     vec![
         row("one caller: writes a second, each with an event that is delivered", &rounds[1], &rounds[0], whole),
@@ -177,8 +177,9 @@ async fn transfers(engine: &Engine<'_>, plan: &Plan) -> Vec<Cell> {
 
 /// Runs a node of the publisher and its subscriber. `url` is that of its store.
 pub(crate) fn serve(url: &str) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let sources = Sources::on_free_ports().set("store.url", url).set("node.data_dir", &folder.path().to_string_lossy());
+    let dir = tempfile::tempdir().expect("a folder");
+    let sources =
+        ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", &dir.path().to_string_lossy());
     let node = async { served::announce(program(&Arc::default()).start(&sources).await.expect("it starts")).await };
     runtime(2).block_on(node);
 }
@@ -207,13 +208,13 @@ async fn backlog(engine: &Engine<'_>) -> (Vec<Cell>, f64) {
     write(BACKLOG, 1).await;
     let written = BACKLOG as f64 / began.elapsed().as_secs_f64();
     let began = Instant::now();
-    let mut most_kib = node.resident_kib();
+    let mut peak_kib = node.resident_kib();
     while hold(false).await.expect("the journal") < BACKLOG {
-        most_kib = most_kib.max(node.resident_kib());
+        peak_kib = peak_kib.max(node.resident_kib());
         sleep(Duration::from_millis(50)).await;
     }
     let drained = BACKLOG as f64 / began.elapsed().as_secs_f64();
     let work = "events a second that leave a backlog of a million";
     let row = vec![work.into(), whole(drained), "written".into(), whole(written), hundredths(drained / written)];
-    (row, most_kib.saturating_sub(before_kib) as f64 / 1024.0)
+    (row, peak_kib.saturating_sub(before_kib) as f64 / 1024.0)
 }

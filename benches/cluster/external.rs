@@ -1,6 +1,6 @@
 //! Compares a handle on an external module with a stock tonic client. Both call one stock tonic server.
 
-use outpost::{App, Module, Sources};
+use outpost::{App, ConfigSources, Module};
 use outpost_tests::{
     measure::{Echo, Process, ask, connect, drive, load, runtime},
     v1::{RelayHandle, relay_server::RelayServer},
@@ -26,7 +26,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("external", "calls of an external module");
     let (server, addresses) = Process::serving("external server", None);
     let rows = runtime(1).block_on(async {
-        let sources = Sources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
+        let sources = ConfigSources::on_free_ports().set("external.echo.address", &format!("http://{}", addresses[0]));
         let app = App::new("caller", "1").add(Module::external::<RelayHandle>("echo").public());
         let node = app.start(&sources).await.expect("it starts");
         let handle = node.handle::<RelayHandle>().expect("it is declared");
@@ -50,8 +50,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
             for (caller, own) in CALLERS.iter().zip(&rounds) {
                 let rate = middle(own, |it| it.loaded.rate);
                 let cpu = |it: &Sample| it.client;
-                let figures = [whole(rate), tenths(middle(own, cpu)), hundredths(ratio(own, &rounds[0], cpu))];
-                rows.push([whole(in_flight as f64), (*caller).into()].into_iter().chain(figures).collect());
+                let stats = [whole(rate), tenths(middle(own, cpu)), hundredths(ratio(own, &rounds[0], cpu))];
+                rows.push([whole(in_flight as f64), (*caller).into()].into_iter().chain(stats).collect());
             }
             let work = format!("an external module, {in_flight} in flight");
             let cpu = ratio(&rounds[1], &rounds[0], |it| it.client);

@@ -63,7 +63,7 @@ struct Place {
 impl Place {
     /// Starts the processes. All connections use TLS if there is an authority.
     async fn new(authority: Option<Arc<Authority>>, plan: &Plan) -> Self {
-        let settings = ["log.filter=info", "cluster.max_rebalancing=0"];
+        let settings = ["log.filter=info", "cluster.max_rebalance_moves=0"];
         let mut nodes = Nodes::trusting(authority.clone(), 1, 0, &settings).await;
         for count in [2, 1] {
             nodes.add(&format!("hop-{count}"), &[format!("node.worker_threads={count}")]).await;
@@ -83,7 +83,7 @@ impl Place {
         for (kind, threads) in [(proxies::NGINX, "worker"), (proxies::HAPROXY, "thread")] {
             let Some(program) = proxies::program(kind.name) else { continue };
             for count in [1, 2] {
-                let proxy = Proxy::start(kind, &program, nodes.folder(), count, host.ingress, tls.as_ref()).await;
+                let proxy = Proxy::start(kind, &program, nodes.dir(), count, host.ingress, tls.as_ref()).await;
                 let name = format!("{}, {count} {threads}{}", kind.name, if count == 1 { "" } else { "s" });
                 addresses.push((name, proxy.pids(), proxy.address));
                 proxies.push(proxy);
@@ -95,8 +95,8 @@ impl Place {
             for _ in 0..plan.connections {
                 channels.push(nodes.connect(address).await);
             }
-            let answer = RelayClient::new(channels[0].clone()).unary(ask(1)).await.expect("an answer").into_inner();
-            assert_eq!(answer.number, host.number(), "{name}: another node answered than the host");
+            let response = RelayClient::new(channels[0].clone()).unary(ask(1)).await.expect("an answer").into_inner();
+            assert_eq!(response.number, host.number(), "{name}: another node answered than the host");
             load(&channels, 64, 100, Duration::from_millis(500)).await;
             ways.push(Way { name, hop, channels, measured: vec![Vec::new(); LOADS.len()] });
         }

@@ -34,7 +34,7 @@ enum Attack {
     UnfinishedBodies,
     Heads,
     HalfRequests,
-    UnreadAnswers,
+    UnreadResponses,
 }
 
 const ATTACKS: [(Attack, &str); 7] = [
@@ -44,7 +44,7 @@ const ATTACKS: [(Attack, &str); 7] = [
     (Attack::UnfinishedBodies, "128 unfinished bodies of 4 MB"),
     (Attack::Heads, "25,000 heads without a message"),
     (Attack::HalfRequests, "a half-sent request on each connection"),
-    (Attack::UnreadAnswers, "answers of 4 MB that nobody reads, 10 a second"),
+    (Attack::UnreadResponses, "answers of 4 MB that nobody reads, 10 a second"),
 ];
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
@@ -82,7 +82,7 @@ async fn measure(attack: Attack, name: &str, time: Duration) -> Vec<Cell> {
         name.into(),
         whole(peak_mib(node.pid()) - idle),
         whole(calls.len() as f64),
-        whole(calls.iter().filter(|call| call.answer.is_err()).count() as f64),
+        whole(calls.iter().filter(|call| call.response.is_err()).count() as f64),
         tenths(quantile(times(), 0.5)),
         tenths(quantile(times(), 0.99)),
     ]
@@ -121,7 +121,7 @@ impl Attack {
                 let _sockets = join_all((0..CONNECTIONS).map(|_| half_request(node))).await;
                 pending().await
             }
-            Self::UnreadAnswers => {
+            Self::UnreadResponses => {
                 let body = envelope(1, &compressed(&ask(LARGE).encode_to_vec()));
                 let mut held = Vec::new();
                 loop {

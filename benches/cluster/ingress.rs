@@ -69,7 +69,7 @@ fn measure(authority: Option<Arc<Authority>>, plan: &Plan, report: &mut Report) 
     let nodes = runtime.block_on(Nodes::trusting(authority, 1, 0, &[]));
     let node = nodes.node("node-1");
 
-    let request = nodes.folder().join("request");
+    let request = nodes.dir().join("request");
     let message = ask(BYTES).encode_to_vec();
     fs::write(&request, [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()).expect("a file");
     let subject = |pid, address: SocketAddr| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use cpu_time::ThreadTime;
 use futures_util::future::join;
-use outpost::{App, BoxError, Budget, Module, Sources};
+use outpost::{App, BoxError, Budget, ConfigSources, Module};
 use outpost_tests::{
     Obedient,
     measure::{Process, connect, drive, drive_at, runtime},
@@ -51,7 +51,7 @@ impl Relay for Spinner {
 pub(crate) fn serve(setup: &str) {
     let mut budget = Budget::new();
     let spinner = Module::new("spinner", || async { Ok::<_, BoxError>(RelayServer::new(Spinner)) }).public();
-    let mut sources = Sources::on_free_ports();
+    let mut sources = ConfigSources::on_free_ports();
     let mut workers = 1;
     for (key, value) in setup.split(' ').filter_map(|word| word.split_once('=')) {
         match key {
@@ -84,8 +84,8 @@ async fn spin(channel: Channel, work: Duration, deadline: Option<Duration>) -> R
 async fn saturate(channel: &Channel, calls: usize, work: Duration, time: Duration) -> f64 {
     let channel = channel.clone();
     let call = move |_| {
-        let answer = spin(channel.clone(), work, None);
-        async { answer.await.expect("it answers") }
+        let response = spin(channel.clone(), work, None);
+        async { response.await.expect("it answers") }
     };
     drive(calls, time, call).await.rate
 }
@@ -131,7 +131,9 @@ async fn neighbour(plan: &Plan, report: &mut Report) {
 async fn overload(plan: &Plan, report: &mut Report) {
     let time = plan.time * 10;
     let mut rows = Vec::new();
-    for setup in ["supervision.shed=false", "supervision.shed=true", "threads=1", "threads=1 concurrency=2"] {
+    for setup in
+        ["supervision.load_shedding=false", "supervision.load_shedding=true", "threads=1", "threads=1 concurrency=2"]
+    {
         let (_node, channels) = start(setup, plan.connections).await;
         let best = saturate(&channels[0], 16, WORK, plan.time * 2).await;
         // Clients do not wait for each other, as the clients of a real overload.
@@ -140,18 +142,18 @@ async fn overload(plan: &Plan, report: &mut Report) {
         for (number, channel) in (0..(2.0 * best * time.as_secs_f64()) as u32).zip(channels.iter().cycle()) {
             let due = began + Duration::from_secs_f64(f64::from(number) / (2.0 * best));
             tokio::time::sleep_until(due).await;
-            let answer = tokio::time::timeout_at(due + DEADLINE, spin(channel.clone(), WORK, Some(DEADLINE)));
-            calls.spawn(async move { (answer.await.unwrap_or(Err(Code::DeadlineExceeded)), due.elapsed()) });
+            let response = tokio::time::timeout_at(due + DEADLINE, spin(channel.clone(), WORK, Some(DEADLINE)));
+            calls.spawn(async move { (response.await.unwrap_or(Err(Code::DeadlineExceeded)), due.elapsed()) });
         }
         let ends = calls.join_all().await;
         let took = |end| ends.iter().filter(|it| it.0 == end).map(|it| it.1.as_secs_f64() * 1e3).collect::<Vec<_>>();
-        let answered = took(Ok(()));
+        let responded = took(Ok(()));
         let refused = took(Err(Code::ResourceExhausted));
         rows.push(vec![
             Cell::from(setup),
             whole(best),
-            hundredths(answered.len() as f64 / began.elapsed().as_secs_f64() / best),
-            hundredths(1.0 - (answered.len() + refused.len()) as f64 / ends.len() as f64),
+            hundredths(responded.len() as f64 / began.elapsed().as_secs_f64() / best),
+            hundredths(1.0 - (responded.len() + refused.len()) as f64 / ends.len() as f64),
             if refused.is_empty() { Cell::from("-") } else { whole(middle(&refused, |took| *took)) },
         ]);
     }

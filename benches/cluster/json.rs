@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use outpost::{App, BoxError, Module, Sources};
+use outpost::{App, BoxError, ConfigSources, Module};
 use outpost_tests::measure::{Process, drive, runtime};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, sync::Mutex};
@@ -82,7 +82,7 @@ pub(crate) fn serve(server: &str) {
             let pricing = async || Ok::<_, BoxError>(basket::baskets_server::BasketsServer::new(Pricing));
             let node = App::new("baskets", "1")
                 .add(Module::new("baskets", pricing).public())
-                .start(&Sources::on_free_ports())
+                .start(&ConfigSources::on_free_ports())
                 .await;
             return served::announce(node.expect("it starts")).await;
         }
@@ -110,9 +110,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         for (server, own) in SERVERS.iter().zip(&rounds) {
             let rate = |it: &Sample| it.loaded.rate;
             let cpu = |it: &Sample| it.server;
-            let figures =
-                [whole(middle(own, rate)), hundredths(ratio(own, &rounds[0], rate)), tenths(middle(own, cpu))];
-            rows.push([whole(json.len() as f64), (*server).into()].into_iter().chain(figures).collect());
+            let stats = [whole(middle(own, rate)), hundredths(ratio(own, &rounds[0], rate)), tenths(middle(own, cpu))];
+            rows.push([whole(json.len() as f64), (*server).into()].into_iter().chain(stats).collect());
         }
         let rate = ratio(&rounds[1], &rounds[0], |it| it.loaded.rate);
         report.target(Target::at_least(&format!("JSON of {} bytes", json.len()), "rate, beside axum", rate, aim));
@@ -126,8 +125,8 @@ async fn measure(process: &Process, addresses: &[SocketAddr], json: &str, lines:
     for _ in 0..CONNECTIONS {
         let mut client =
             Client::connect(addresses[0], &format!("POST {PATH}"), "content-type: application/json\r\n", json).await;
-        let answer: Basket = serde_json::from_slice(client.ask().await.expect("an answer")).expect("a basket");
-        assert_eq!(answer, Basket::of(lines).priced());
+        let response: Basket = serde_json::from_slice(client.ask().await.expect("an answer")).expect("a basket");
+        assert_eq!(response, Basket::of(lines).priced());
         clients.push(Arc::new(Mutex::new(client)));
     }
     let post = move |which: usize| {

@@ -173,9 +173,9 @@ fn main() {
     if plan.loads.is_empty() {
         plan.loads.extend(remote::LOADS);
     }
-    if let Some(folder) = &plots {
+    if let Some(dir) = &plots {
         // An unusable folder must fail now, and not after minutes of measuring.
-        fs::create_dir_all(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+        fs::create_dir_all(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     }
     let wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
     let facts = machine();
@@ -193,8 +193,8 @@ fn main() {
     if let Some(path) = json {
         report.write(&path, &facts);
     }
-    if let Some(folder) = plots {
-        plots::draw(&report, &folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    if let Some(dir) = plots {
+        plots::draw(&report, &dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use futures_util::stream::{self, StreamExt as _};
-use outpost::{Context, Module, Node, Sources, measure::renamed};
+use outpost::{ConfigSources, Context, Module, Node, measure::renamed};
 use outpost_proto::admin::v1::{Cluster, MoveRequest, TrafficRequest, WatchRequest, admin_client::AdminClient};
 use outpost_tests::{
     authority::gossip_keys,
@@ -45,8 +45,8 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
     }
     // Each node has four sockets, and connections to others.
     let files = getrlimit(Resource::Nofile);
-    let most = Rlimit { current: files.maximum, ..files };
-    if let Err(error) = setrlimit(Resource::Nofile, most) {
+    let max = Rlimit { current: files.maximum, ..files };
+    if let Err(error) = setrlimit(Resource::Nofile, max) {
         report.say(&format!("The limit of open files stays at {:?}: {error}.", files.current));
     }
     let mut rows = Vec::new();
@@ -72,15 +72,15 @@ pub(crate) fn run(sizes: &[usize], plan: &Plan, report: &mut Report) {
 }
 
 async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
-    let folder = tempfile::Builder::new().prefix("many-").tempdir().expect("a folder");
+    let dir = tempfile::Builder::new().prefix("many-").tempdir().expect("a folder");
     let own = std::process::id();
     let memory = resident_kib_of(own) as f64;
     let began = Instant::now();
-    let keys = plan.sealed.then(|| folder.path().join("gossip.keys"));
+    let keys = plan.sealed.then(|| dir.path().join("gossip.keys"));
     if let Some(keys) = &keys {
         fs::write(keys, gossip_keys(&[7])).expect("a place for the keys");
     }
-    let (nodes, refused) = start(count, plan, folder.path(), keys.as_deref()).await;
+    let (nodes, refused) = start(count, plan, dir.path(), keys.as_deref()).await;
     let started = began.elapsed();
     eprintln!("{started:.0?}: started; outpost status --node {}", nodes[0].admin_address().expect("it is on"));
     if !refused.is_empty() {
@@ -92,8 +92,8 @@ async fn measure(count: usize, plan: &Plan, report: &mut Report) -> Vec<Cell> {
     let missing = until_all(&admins, |view| ready(view) == nodes.len()).await;
     let seen = began.elapsed();
     if missing > 0 {
-        let most = "did not see all others as ready";
-        report.say(&format!("**{missing} of {} nodes {most} within {} s.**", admins.len(), LIMIT.as_secs()));
+        let max = "did not see all others as ready";
+        report.say(&format!("**{missing} of {} nodes {max} within {} s.**", admins.len(), LIMIT.as_secs()));
     }
     sleep(Duration::from_secs(2)).await;
     let cpu = cpu_percent(async || ()).await / nodes.len() as f64;
@@ -170,15 +170,15 @@ fn admin(address: std::net::SocketAddr) -> Admin {
 }
 
 /// Starts the first node, and then the others. Returns the nodes, and the errors of those that did not start.
-async fn start(count: usize, plan: &Plan, folder: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
+async fn start(count: usize, plan: &Plan, dir: &Path, keys: Option<&Path>) -> (Vec<Node>, Vec<String>) {
     let further = (1..plan.modules).map(|index| &*format!("many.v1.Service{index}").leak());
     let services: Vec<&'static str> = [RELAY].into_iter().chain(further).collect();
-    let start = |number: usize, sources: Sources| {
+    let start = |number: usize, sources: ConfigSources| {
         let app = echo_app(Echo { number: number as i64, ..Echo::default() });
         let app = (1..plan.modules).fold(app, |app, index| app.add(branch(&services, index)));
         let sources = plan.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
         let sources = match number <= VOTERS {
-            true => sources.set("node.data_dir", &folder.join(number.to_string()).display().to_string()),
+            true => sources.set("node.data_dir", &dir.join(number.to_string()).display().to_string()),
             false => sources,
         };
         let sources = match keys {
@@ -189,11 +189,11 @@ async fn start(count: usize, plan: &Plan, folder: &Path, keys: Option<&Path>) ->
     };
     let mut nodes = Vec::new();
     let mut refused = Vec::new();
-    let first = start(1, Sources::on_free_ports()).await.expect("a first node");
+    let first = start(1, ConfigSources::on_free_ports()).await.expect("a first node");
     let seed = format!("[\"{}\"]", first.cluster_address());
     nodes.push(first);
     let others = (2..=count).map(|number| {
-        let starting = start(number, Sources::on_free_ports().set("cluster.seeds", &seed));
+        let starting = start(number, ConfigSources::on_free_ports().set("cluster.seeds", &seed));
         timeout(LIMIT, starting)
     });
     let mut starting = stream::iter(others).buffer_unordered(plan.at_once);

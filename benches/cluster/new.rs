@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use crate::{
-    clients::{Clients, Manner, answers, failures, longest_ms, median_ms, shown},
+    clients::{Clients, Manner, failures, longest_ms, median_ms, responses, shown},
     nodes::Nodes,
     plan::Plan,
     report::{Cell, Report, hundredths, tenths},
@@ -33,8 +33,9 @@ async fn measure(plan: &Plan, report: &mut Report) {
         let node = nodes.begin("node-4", &[]).await;
         served.push(node.took);
         let number = node.number();
-        let (first, mut seen) = clients.first(Duration::from_secs(30), |call| call.answer == Ok(number)).await;
-        let first = first.unwrap_or_else(|| panic!("node-4 was not called; answers by process: {:?}", answers(&seen)));
+        let (first, mut seen) = clients.first(Duration::from_secs(30), |call| call.response == Ok(number)).await;
+        let first =
+            first.unwrap_or_else(|| panic!("node-4 was not called; answers by process: {:?}", responses(&seen)));
         called.push(first.ended - began);
         calls.append(&mut seen);
         node.signal(Signal::TERM);

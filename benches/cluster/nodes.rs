@@ -148,7 +148,7 @@ pub(crate) struct Nodes {
     /// The settings of all nodes.
     settings: Vec<String>,
     authority: Option<Arc<Authority>>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Nodes {
@@ -166,12 +166,12 @@ impl Nodes {
         voters: usize,
         settings: &[&str],
     ) -> Self {
-        let folder = tempfile::Builder::new().prefix("cluster-").tempdir().expect("a folder");
+        let dir = tempfile::Builder::new().prefix("cluster-").tempdir().expect("a folder");
         let settings = settings.iter().map(ToString::to_string).collect();
-        let mut this = Self { nodes: BTreeMap::new(), settings, authority, folder };
+        let mut this = Self { nodes: BTreeMap::new(), settings, authority, dir };
         for number in 1..=count {
             let name = format!("node-{number}");
-            let data = (number <= voters).then(|| format!("node.data_dir={}", this.folder().join(&name).display()));
+            let data = (number <= voters).then(|| format!("node.data_dir={}", this.dir().join(&name).display()));
             this.add(&name, data.as_slice()).await;
         }
         for node in this.nodes.values() {
@@ -253,12 +253,7 @@ impl Nodes {
         for setting in own.iter().chain(&self.settings).chain(settings) {
             command.args(["--set", setting]);
         }
-        command
-            .env_clear()
-            .current_dir(self.folder())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
+        command.env_clear().current_dir(self.dir()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let began = Instant::now();
         let mut process = Process::start(&mut command);
         let log = process.0.stderr.take().expect("it is piped");
@@ -283,7 +278,7 @@ impl Nodes {
         let files = [
             ("trust.certificate", node.certificate),
             ("trust.key", node.key),
-            ("trust.authorities", authority.write("authorities.pem", authority.pem())),
+            ("trust.ca", authority.write("authorities.pem", authority.pem())),
             ("ingress.tls.certificate", ingress.certificate),
             ("ingress.tls.key", ingress.key),
         ];
@@ -304,7 +299,7 @@ impl Nodes {
     }
 
     /// Removes a node from the cluster's value. Dropping the node kills its process.
-    pub(crate) fn take(&mut self, name: &str) -> Node {
+    pub(crate) fn take_node(&mut self, name: &str) -> Node {
         self.nodes.remove(name).expect("a node of this name")
     }
 
@@ -313,8 +308,8 @@ impl Nodes {
     }
 
     /// Returns a folder for files. The folder is deleted with the nodes.
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 }
 

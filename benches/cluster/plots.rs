@@ -31,7 +31,7 @@ struct Part {
 ///
 /// # Errors
 /// A folder that can't be written to.
-pub(crate) fn draw(report: &Report, folder: &Path) -> Result<(), Box<dyn Error>> {
+pub(crate) fn draw(report: &Report, dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut parts: BTreeMap<&str, Part> = BTreeMap::new();
     for table in report.found() {
         let (Some(part), Some(title), Some(rows)) =
@@ -53,10 +53,10 @@ pub(crate) fn draw(report: &Report, folder: &Path) -> Result<(), Box<dyn Error>>
         }
     }
     for (name, part) in parts {
-        bars(&part, &folder.join(format!("{name}.svg")))?;
+        bars(&part, &dir.join(format!("{name}.svg")))?;
     }
     if !report.targets().is_empty() {
-        targets(report.targets(), &folder.join("targets.svg"))?;
+        targets(report.targets(), &dir.join("targets.svg"))?;
     }
     Ok(())
 }
@@ -83,7 +83,7 @@ fn targets(all: &[Target], path: &Path) -> Result<(), Box<dyn Error>> {
             [(place(target.aim), top - 2), (place(target.aim), top + ROW - 4)],
             BLACK.stroke_width(2),
         ))?;
-        area.draw(&Text::new(format!("{}: {}", target.work, target.figure), (12, top), font.clone()))?;
+        area.draw(&Text::new(format!("{}: {}", target.work, target.metric), (12, top), font.clone()))?;
         area.draw(&Text::new(format!("{:.2}", target.measured), (WIDTH as i32 - 36, top), font.clone()))?;
     }
     area.draw(&PathElement::new([(ONE as i32, ROW - 4), (ONE as i32, bottom)], COLOURS[0]))?;

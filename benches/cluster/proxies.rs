@@ -70,16 +70,16 @@ impl Proxy {
     pub(crate) async fn start(
         kind: Kind,
         program: &Path,
-        folder: &Path,
+        dir: &Path,
         threads: usize,
         to: SocketAddr,
         tls: Option<&Tls>,
     ) -> Self {
         let address = outpost_tests::ports::reserve();
-        let folder = folder.join(format!("{}-{threads}", kind.name));
-        fs::create_dir(&folder).expect("a folder");
-        let file = folder.join("configuration");
-        fs::write(&file, (kind.configuration)(address, to, threads, &folder, tls)).expect("a file");
+        let dir = dir.join(format!("{}-{threads}", kind.name));
+        fs::create_dir(&dir).expect("a folder");
+        let file = dir.join("configuration");
+        fs::write(&file, (kind.configuration)(address, to, threads, &dir, tls)).expect("a file");
         let mut command = Command::new(program);
         command.args(kind.arguments).arg(file);
         let process = Process::start(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
@@ -116,12 +116,12 @@ fn parent(pid: u32) -> Option<u32> {
 /// Finds a program on the PATH or in the folders for system programs.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let folders = env::split_paths(&path).chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from));
-    folders.map(|folder| folder.join(name)).find(|file| file.is_file())
+    let dirs = env::split_paths(&path).chain(["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from));
+    dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
 }
 
-fn nginx(address: SocketAddr, to: SocketAddr, workers: usize, folder: &Path, tls: Option<&Tls>) -> String {
-    let here = folder.display();
+fn nginx(address: SocketAddr, to: SocketAddr, workers: usize, dir: &Path, tls: Option<&Tls>) -> String {
+    let here = dir.display();
     let (ssl, certificates, scheme) = match tls {
         Some(Tls { files: Files { certificate, key }, authorities, .. }) => {
             let certificate = certificate.display();

@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _, future::join_all};
-use outpost::{Node, Sources};
+use outpost::{ConfigSources, Node};
 use outpost_identity::mutual;
 use outpost_tests::{
     authority::{Authority, Files},
@@ -122,7 +122,7 @@ pub(crate) fn serve(kind: &str, files: Option<Files>) {
     runtime(2).block_on(async {
         match kind {
             "tonic" => serve_tonic(files).await,
-            "tarpc" => serve_messages(files, answer_tarpc).await,
+            "tarpc" => serve_messages(files, serve_tarpc).await,
             _ => serve_messages(files, give_back).await,
         }
     });
@@ -151,7 +151,7 @@ where
     }
 }
 
-async fn answer_tarpc(connection: Messages) {
+async fn serve_tarpc(connection: Messages) {
     let transport = serde_transport::new(connection, Bincode::default());
     let calls = BaseChannel::with_defaults(transport).execute(Echoing.serve());
     // Each call runs in a task of its own, as tarpc's documentation recommends.
@@ -159,9 +159,9 @@ async fn answer_tarpc(connection: Messages) {
 }
 
 async fn give_back(connection: Messages) {
-    let (answers, messages) = connection.split();
+    let (responses, messages) = connection.split();
     // The connection ends with the client.
-    let _ = messages.map_ok(bytes::BytesMut::freeze).forward(answers).await;
+    let _ = messages.map_ok(bytes::BytesMut::freeze).forward(responses).await;
 }
 
 /// The client of a way.
@@ -233,12 +233,12 @@ impl Sides {
     /// Starts the servers. If there is an authority, all connections use TLS: both nodes present certificates, clients
     /// of the baselines present none.
     pub(crate) async fn start(authority: Option<Arc<Authority>>) -> Self {
-        let settings = ["log.filter=info", "cluster.max_rebalancing=0"];
+        let settings = ["log.filter=info", "cluster.max_rebalance_moves=0"];
         let nodes = Nodes::trusting(authority.clone(), 1, 0, &settings).await;
         let host = nodes.node("node-1");
-        let sources = Sources::on_free_ports()
+        let sources = ConfigSources::on_free_ports()
             .set("node.name", "caller")
-            .set("cluster.max_rebalancing", "0")
+            .set("cluster.max_rebalance_moves", "0")
             .set("cluster.seeds", &format!("[\"{}\"]", host.cluster));
         let trust = nodes.trust("caller");
         let sources = trust.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
@@ -311,10 +311,10 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 
 async fn measure(plan: &Plan, report: &mut Report) {
     let sides = [Sides::start(None).await, Sides::start(Some(Arc::new(Authority::new()))).await];
-    let most = plan.loads.iter().chain([&WARM_UP]).map(|load| load.in_flight).max().unwrap_or_default();
+    let max = plan.loads.iter().chain([&WARM_UP]).map(|load| load.in_flight).max().unwrap_or_default();
     let mut all = Vec::new();
     for side in &sides {
-        all.extend(side.ways(most, plan.loads.len()).await);
+        all.extend(side.ways(max, plan.loads.len()).await);
     }
     for measured in &all {
         measured.way.load(WARM_UP, Duration::from_millis(500)).await;

@@ -124,10 +124,10 @@ impl Load {
                     calling.spawn(async move {
                         let mut request = Request::new(ask(100));
                         request.set_timeout(DEADLINE);
-                        let answer = relay.unary(request).await.map(|answer| answer.into_inner().number);
+                        let response = relay.unary(request).await.map(|response| response.into_inner().number);
                         let ended = Instant::now();
-                        let answer = answer.map_err(|status| kind(&status));
-                        let call = Call { client: client as usize, sent, ended, answer };
+                        let response = response.map_err(|status| kind(&status));
+                        let call = Call { client: client as usize, sent, ended, response };
                         calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
                     });
                     while calling.try_join_next().is_some() {}
@@ -155,7 +155,7 @@ fn at(calls: &[Call], quantile_of: f64) -> f64 {
 }
 
 fn data(nodes: &Nodes, name: &str) -> Vec<String> {
-    vec![format!("node.data_dir={}", nodes.folder().join(name).display())]
+    vec![format!("node.data_dir={}", nodes.dir().join(name).display())]
 }
 
 async fn restart(everywhere: bool, report: &mut Report) {
@@ -174,7 +174,7 @@ async fn restart(everywhere: bool, report: &mut Report) {
     // The order of a StatefulSet: the last node first, and the next one when all are ready.
     for number in (1..=NODES).rev() {
         let name = format!("node-{number}");
-        let node = nodes.take(&name);
+        let node = nodes.take_node(&name);
         service.remove(&node);
         node.signal(Signal::TERM);
         let status = node.ended().await;
@@ -244,7 +244,7 @@ async fn scale(plan: &Plan, report: &mut Report) {
         let more = Load::start(&service);
         let mut calls = Vec::new();
         for node in [&four, &five, &six] {
-            while !calls.iter().any(|call: &Call| call.answer == Ok(node.number())) {
+            while !calls.iter().any(|call: &Call| call.response == Ok(node.number())) {
                 assert!(began.elapsed() < LIMIT, "a node was not called");
                 sleep(Duration::from_millis(5)).await;
                 calls.append(&mut more.take());
@@ -252,7 +252,7 @@ async fn scale(plan: &Plan, report: &mut Report) {
             }
         }
         called.push(began.elapsed());
-        failed.extend(calls.into_iter().filter(|call| call.answer.is_err()));
+        failed.extend(calls.into_iter().filter(|call| call.response.is_err()));
     }
     report.say(&format!(
         "From three nodes to six, {} times: the last of the three new ones has answered a call {:.0} ms after their start \

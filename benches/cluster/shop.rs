@@ -18,7 +18,8 @@ use std::{
 };
 
 use outpost::{
-    App, Config, Context, DurableMap, EntityState, Handle, Module, ModuleName, Node, Sources, State, testing::Nothing,
+    App, Config, ConfigSources, Context, DurableMap, EntityState, Handle, Module, ModuleName, Node, State,
+    testing::Nothing,
 };
 use outpost_proto::admin::v1::{Cluster, ClusterModule, admin_client::AdminClient};
 use outpost_tests::measure::{Loaded, Process, connect, cpu_of, drive_at, runtime};
@@ -64,7 +65,7 @@ pub(crate) fn serve(what: &str) {
 }
 
 async fn node(name: &str, seed: &str, store: &str) {
-    let mut sources = Sources::on_free_ports().set("node.name", name).set("log.filter", "warn");
+    let mut sources = ConfigSources::on_free_ports().set("node.name", name).set("log.filter", "warn");
     sources = sources.set("store.url", store);
     if seed != "-" {
         sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));
@@ -128,7 +129,7 @@ async fn durable_map<T: EntityState>() -> (Node, DurableMap<T>) {
         let given = give.try_send(map).map(|()| Nothing).map_err(|_| "the factory has run twice");
         std::future::ready(given)
     };
-    let sources = Sources::on_free_ports().set("store.url", IN_MEMORY);
+    let sources = ConfigSources::on_free_ports().set("store.url", IN_MEMORY);
     let node =
         App::new("store", "1").add(Module::new("store", factory).public()).start(&sources).await.expect("it starts");
     all_served(node.admin_address().expect("it is on"), 1).await;
@@ -199,8 +200,8 @@ impl Shop {
         Self::new("one process", vec![process], &[(addresses[0], addresses[0])]).await
     }
 
-    async fn three_nodes(folder: &Path) -> Self {
-        let store = format!("sqlite:{}/store.db", folder.display());
+    async fn three_nodes(dir: &Path) -> Self {
+        let store = format!("sqlite:{}/store.db", dir.display());
         let (first, addresses) = Process::serving(&format!("node node-1 - {store}"), None);
         let mut processes = vec![first];
         let mut ingresses = vec![addresses[0]];
@@ -279,7 +280,7 @@ async fn all_served(admin: SocketAddr, nodes: usize) {
             view.modules.iter().flat_map(|module| &module.hosts).map(|host| host.node.as_str()).collect();
         // A module that should have two hosts is degraded on a single node.
         let is_served = |module: &ClusterModule| matches!(&*module.state, "serving" | "degraded");
-        let served = view.modules.iter().all(|module| is_served(module) && module.movement.is_none());
+        let served = view.modules.iter().all(|module| is_served(module) && module.active_move.is_none());
         ready(view) == nodes && hosts.len() == nodes && served
     };
     until(&admin, "the shop on all of its nodes", all).await;
@@ -289,11 +290,10 @@ async fn all_served(admin: SocketAddr, nodes: usize) {
 }
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    let folder = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
+    let dir = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
     report.part("shop", "the shop three ways");
     runtime(1).block_on(async {
-        let mut shops =
-            [Shop::microservices().await, Shop::one_process().await, Shop::three_nodes(folder.path()).await];
+        let mut shops = [Shop::microservices().await, Shop::one_process().await, Shop::three_nodes(dir.path()).await];
         for shop in &mut shops {
             shop.sample(f64::INFINITY, Duration::from_secs(1)).await;
         }

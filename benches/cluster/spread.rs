@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 
 use crate::{
-    clients::{Call, Clients, Manner, answers, failures, shown},
+    clients::{Call, Clients, Manner, failures, responses, shown},
     nodes::{Nodes, ready},
     plan::Plan,
     report::{Cell, Report, hundredths, tenths, whole},
@@ -39,9 +39,9 @@ struct Sample {
 
 impl Sample {
     fn of(calls: &[Call], hosts: &[i64], time: Duration) -> Self {
-        let answered = answers(calls);
+        let responded = responses(calls);
         let count = calls.len() as f64;
-        let shares = hosts.iter().map(|host| answered.get(host).map_or(0.0, |calls| *calls as f64 / count)).collect();
+        let shares = hosts.iter().map(|host| responded.get(host).map_or(0.0, |calls| *calls as f64 / count)).collect();
         let at = |part| quantile(calls.iter().map(|call| (call.ended - call.sent).as_secs_f64() * 1e3), part);
         Self { calls: count, a_second: count / time.as_secs_f64(), shares, p50: at(0.5), p99: at(0.99) }
     }
@@ -50,7 +50,7 @@ impl Sample {
         self.shares.iter().copied().fold(f64::INFINITY, f64::min)
     }
 
-    fn most(&self) -> f64 {
+    fn peak(&self) -> f64 {
         self.shares.iter().copied().fold(0.0, f64::max)
     }
 
@@ -75,14 +75,14 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
         let mut slowed = Vec::new();
         for hosts in HOSTS {
             let cluster = Cluster::start(hosts, None).await;
-            let door = cluster.rounds(DOOR, plan).await;
-            alike.push(even(hosts, "a node beside them", &door));
+            let ingress = cluster.rounds(INGRESS_NODE, plan).await;
+            alike.push(even(hosts, "a node beside them", &ingress));
             if hosts > 1 {
                 let host = cluster.rounds("host-1", plan).await;
                 alike.push(even(hosts, "one of them", &host));
                 drop(cluster);
                 let cluster = Cluster::start(hosts, Some(DELAY)).await;
-                slowed.push(slow(hosts, &cluster.rounds(DOOR, plan).await, &door));
+                slowed.push(slow(hosts, &cluster.rounds(INGRESS_NODE, plan).await, &ingress));
             }
         }
         let columns = [
@@ -119,7 +119,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) {
 }
 
 /// The node that hosts nothing and forwards all calls.
-const DOOR: &str = "node-1";
+const INGRESS_NODE: &str = "node-1";
 
 /// A cluster of hosts, and one node without the module.
 struct Cluster {
@@ -131,7 +131,7 @@ struct Cluster {
 impl Cluster {
     /// Starts the cluster. The last host delays its answers by `delay`.
     async fn start(hosts: usize, delay: Option<Duration>) -> Self {
-        let mut nodes = Nodes::start(1, 0, &["cluster.max_rebalancing=0", "cluster.prefer_local=false"]).await;
+        let mut nodes = Nodes::start(1, 0, &["cluster.max_rebalance_moves=0", "cluster.prefer_local=false"]).await;
         let mut numbers = Vec::new();
         for number in 1..=hosts {
             let mut settings = vec!["node.labels.role=host".to_owned()];
@@ -141,7 +141,7 @@ impl Cluster {
             nodes.add(&name, &settings).await;
             numbers.push(nodes.node(&name).number());
         }
-        nodes.node(DOOR).until("all nodes", |view| ready(view) == hosts + 1).await;
+        nodes.node(INGRESS_NODE).until("all nodes", |view| ready(view) == hosts + 1).await;
         nodes.host_where("require = { role = \"host\" }", hosts).await;
         Self { nodes, hosts: numbers }
     }
@@ -178,7 +178,7 @@ fn even(hosts: usize, at: &str, rounds: &[Sample]) -> Vec<Cell> {
         whole(middle(rounds, |round| round.a_second)),
         percent(1.0 / hosts as f64),
         percent(middle(rounds, Sample::least)),
-        percent(middle(rounds, Sample::most)),
+        percent(middle(rounds, Sample::peak)),
         Cell::Number(middle(rounds, Sample::variation), 3),
         Cell::Number(middle(rounds, Sample::by_chance), 3),
         percent(middle(rounds, |round| round.shares[0])),

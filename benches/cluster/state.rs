@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use outpost::Sources;
+use outpost::ConfigSources;
 use outpost_proto::admin::v1::{
     Cluster, CordonRequest, DrainRequest, Event, EventsRequest, MoveRequest, admin_client::AdminClient,
 };
@@ -36,10 +36,10 @@ const QUIET: Duration = Duration::from_millis(150);
 const MIB: u64 = 1 << 20;
 
 /// The largest number of moves: the cluster keeps the events of no more.
-const MOST_MOVES: usize = 60;
+const MAX_MOVES: usize = 60;
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
-    let moves = plan.moves.min(MOST_MOVES);
+    let moves = plan.moves.min(MAX_MOVES);
     report.part("state", "a module moves with its state while it is called");
     runtime(2).block_on(async {
         let mut rows = Vec::new();
@@ -101,7 +101,7 @@ struct Copies {
 
 /// Measures how fast a state travels, in turns with plain copies.
 async fn copies(rounds: usize) -> Copies {
-    let nodes = Nodes::start(3, 3, &["cluster.max_rebalancing=0"]).await;
+    let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
     store.fill(FillRequest { bytes: 256 * MIB }).await.expect("it is filled");
@@ -145,15 +145,15 @@ async fn client(name: usize, channel: Channel, until: Instant) -> Vec<Done> {
         }
         let id = format!("{name} {number}");
         let sent = Instant::now();
-        let answer = store.append(AppendRequest { id: id.clone(), take_ms: 0 }).await;
-        done.push(Done { sent, took: sent.elapsed(), id, failed: answer.err().map(|status| status.to_string()) });
+        let response = store.append(AppendRequest { id: id.clone(), take_ms: 0 }).await;
+        done.push(Done { sent, took: sent.elapsed(), id, failed: response.err().map(|status| status.to_string()) });
         sleep(PAUSE).await;
     }
     done
 }
 
 async fn measure(size: u64, moves: usize) -> Measured {
-    let nodes = Nodes::start(3, 3, &["cluster.max_rebalancing=0"]).await;
+    let nodes = Nodes::start(3, 3, &["cluster.max_rebalance_moves=0"]).await;
     let first = nodes.node("node-1");
     let mut store = StoreClient::new(connect(first.ingress).await);
     store.fill(FillRequest { bytes: size }).await.expect("it is filled");
@@ -228,7 +228,7 @@ async fn move_store(admin: &AdminClient<Channel>, to: &str) {
     let there = |view: &Cluster| {
         let module = view.modules.iter().find(|module| module.name == "store");
         module.is_some_and(|module| {
-            module.movement.is_none()
+            module.active_move.is_none()
                 && module.state == "serving"
                 && matches!(&*module.hosts, [host] if host.node == to && host.state == "serving")
         })
@@ -296,12 +296,12 @@ impl Clock {
 
 /// Returns the time from the begin of each move until the target had its copy, in milliseconds.
 fn copied(events: &[Event]) -> Vec<f64> {
-    let mut begun = 0;
+    let mut started = 0;
     let mut took = Vec::new();
     for event in events {
         match event.kind.as_str() {
-            "move-begun" => begun = event.at_ms,
-            "move-prepared" => took.push(event.at_ms.saturating_sub(begun) as f64),
+            "move-started" => started = event.at_ms,
+            "move-prepared" => took.push(event.at_ms.saturating_sub(started) as f64),
             _ => {}
         }
     }
@@ -345,7 +345,7 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
             move |view: &Cluster| {
                 let on = |host: &outpost_proto::admin::v1::ModuleHost| host.node == node && host.state == "serving";
                 let served =
-                    view.modules.iter().filter(|module| module.movement.is_none() && module.hosts.iter().all(on));
+                    view.modules.iter().filter(|module| module.active_move.is_none() && module.hosts.iter().all(on));
                 served.count() == parts::PARTS && view.modules.iter().all(|module| module.state == "serving")
             }
         };
@@ -377,9 +377,9 @@ pub(crate) fn drain(plan: &Plan, report: &mut Report) {
 /// Starts a node in this process.
 async fn start(name: &str, seed: Option<SocketAddr>) -> outpost::Node {
     let seeds = seed.map(|seed| format!("\"{seed}\"")).unwrap_or_default();
-    let sources = Sources::on_free_ports()
+    let sources = ConfigSources::on_free_ports()
         .set("node.name", name)
-        .set("cluster.max_rebalancing", "0")
+        .set("cluster.max_rebalance_moves", "0")
         .set("cluster.gossip_interval", "100ms")
         .set("cluster.seeds", &format!("[{seeds}]"));
     parts::app().start(&sources).await.expect("the node starts")

@@ -5,7 +5,7 @@ mod peers;
 use std::{path::Path, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::Sources;
+use outpost::ConfigSources;
 use outpost_proto::admin::v1::{
     Cluster, ClusterModule, EntitiesRequest, PutEntitiesRequest, StoredEntity, admin_client::AdminClient,
 };
@@ -43,7 +43,7 @@ impl Engine<'_> {
 
     pub(crate) async fn new_store(&self) -> String {
         match self {
-            Self::Sqlite(folder) => format!("sqlite:{}/{}.db", folder.display(), rand::random::<u32>()),
+            Self::Sqlite(dir) => format!("sqlite:{}/{}.db", dir.display(), rand::random::<u32>()),
             Self::Postgres(server) => {
                 server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION shop").await;
                 server.url()
@@ -54,17 +54,17 @@ impl Engine<'_> {
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) {
     report.part("store", "durable entities");
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     runtime(2).block_on(async {
         let server = Postgres::with("").await.expect("PostgreSQL is installed");
-        let engines = [Engine::Sqlite(folder.path()), Engine::Postgres(&server)];
+        let engines = [Engine::Sqlite(dir.path()), Engine::Postgres(&server)];
         for engine in &engines {
             writes(engine, plan, report).await;
         }
         let mut rows = Vec::new();
         for engine in &engines {
             let (start, take_over) = activations(engine).await;
-            let (imported, restarted) = sleepers(engine, folder.path()).await;
+            let (imported, restarted) = sleepers(engine, dir.path()).await;
             rows.push(vec![engine.name().into(), whole(start), whole(take_over), whole(imported), whole(restarted)]);
         }
         let columns = [
@@ -97,7 +97,7 @@ async fn writes(engine: &Engine<'_>, plan: &Plan, report: &mut Report) {
             .await;
     }
     let peer = match engine {
-        Engine::Sqlite(folder) => Peer::sqlite(folder),
+        Engine::Sqlite(dir) => Peer::sqlite(dir),
         Engine::Postgres(server) => Peer::postgres(server).await,
     };
     let batches = async || {
@@ -162,13 +162,13 @@ async fn activations(engine: &Engine<'_>) -> (f64, f64) {
 /// Runs a node of the wallets. `setup` is the URL of its store, and its data directory.
 pub(crate) fn serve(setup: &str) {
     let (url, data_dir) = setup.split_once(' ').expect("two words");
-    let sources = Sources::on_free_ports().set("store.url", url).set("node.data_dir", data_dir);
+    let sources = ConfigSources::on_free_ports().set("store.url", url).set("node.data_dir", data_dir);
     runtime(2).block_on(async { served::announce(wallets::app().start(&sources).await.expect("it starts")).await });
 }
 
 /// Imports entities whose reminders are due tomorrow. Returns their rate, and the MiB of a node that starts with them.
-async fn sleepers(engine: &Engine<'_>, folder: &Path) -> (f64, f64) {
-    let setup = format!("store {} {}", engine.new_store().await, folder.join(engine.name()).display());
+async fn sleepers(engine: &Engine<'_>, dir: &Path) -> (f64, f64) {
+    let setup = format!("store {} {}", engine.new_store().await, dir.join(engine.name()).display());
     let (node, addresses) = Process::serving(&setup, None);
     let hold = HoldRequest { owner: "ada".to_owned(), hold: "mug".to_owned(), cents: 0, seconds: 86_400 };
     WalletClient::new(connect(addresses[0]).await).hold(hold).await.expect("a hold");

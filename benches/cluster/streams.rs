@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use outpost::{App, BoxError, Module, Sources};
+use outpost::{App, BoxError, ConfigSources, Module};
 use outpost_tests::{
     Answers,
     measure::{Process, ask, connect, drive, runtime},
@@ -101,23 +101,23 @@ impl Shape {
 #[derive(Debug, Clone, Copy)]
 struct Echoing;
 
-fn answer(payload: Vec<u8>) -> Answer {
+fn response(payload: Vec<u8>) -> Answer {
     Answer { payload, number: i64::from(std::process::id()), ..Answer::default() }
 }
 
 #[tonic::async_trait]
 impl Kinds for Echoing {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
-        Ok(Response::new(answer(request.into_inner().payload)))
+        Ok(Response::new(response(request.into_inner().payload)))
     }
 
     type ServerStreamStream = Answers;
 
     async fn server_stream(&self, request: Request<Ask>) -> Result<Response<Answers>, Status> {
         let Ask { payload, count, .. } = request.into_inner();
-        let answers = (0..count).map(move |_| Ok::<_, Status>(answer(payload.clone())));
-        let answers: Answers = Box::pin(tokio_stream::iter(answers));
-        Ok(Response::new(answers))
+        let responses = (0..count).map(move |_| Ok::<_, Status>(response(payload.clone())));
+        let responses: Answers = Box::pin(tokio_stream::iter(responses));
+        Ok(Response::new(responses))
     }
 
     async fn client_stream(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answer>, Status> {
@@ -132,8 +132,8 @@ impl Kinds for Echoing {
     type BidiStream = Answers;
 
     async fn bidi(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answers>, Status> {
-        let answers: Answers = Box::pin(request.into_inner().map_ok(|ask| answer(ask.payload)));
-        Ok(Response::new(answers))
+        let responses: Answers = Box::pin(request.into_inner().map_ok(|ask| response(ask.payload)));
+        Ok(Response::new(responses))
     }
 }
 
@@ -142,8 +142,8 @@ fn app() -> App {
     App::new("streams", "1").add(Module::new("kinds", kinds).public().stateless())
 }
 
-fn sources(name: &str) -> Sources {
-    let quiet = Sources::on_free_ports().set("log.filter", "warn").set("cluster.max_rebalancing", "0");
+fn sources(name: &str) -> ConfigSources {
+    let quiet = ConfigSources::on_free_ports().set("log.filter", "warn").set("cluster.max_rebalance_moves", "0");
     quiet.set("node.name", name)
 }
 
@@ -174,8 +174,8 @@ macro_rules! call {
                 1
             }
             Kind::Client => {
-                let answer = $client.client_stream(tokio_stream::iter(asks)).await.expect("an answer");
-                u32::try_from(answer.into_inner().number).unwrap_or_default()
+                let response = $client.client_stream(tokio_stream::iter(asks)).await.expect("an answer");
+                u32::try_from(response.into_inner().number).unwrap_or_default()
             }
             Kind::Server => count($client.server_stream(request).await.expect("answers").into_inner()).await,
             Kind::Both => count($client.bidi(tokio_stream::iter(asks)).await.expect("answers").into_inner()).await,
@@ -184,11 +184,11 @@ macro_rules! call {
 }
 
 /// Counts the answers.
-async fn count(answers: impl futures_util::Stream<Item = Result<Answer, Status>>) -> u32 {
-    let mut answers = std::pin::pin!(answers);
+async fn count(responses: impl futures_util::Stream<Item = Result<Answer, Status>>) -> u32 {
+    let mut responses = std::pin::pin!(responses);
     let mut count = 0;
-    while let Some(answer) = answers.next().await {
-        answer.expect("an answer");
+    while let Some(response) = responses.next().await {
+        response.expect("an answer");
         count += 1;
     }
     count
@@ -204,11 +204,11 @@ impl Way {
     }
 
     async fn server(&self) -> i64 {
-        let answer = match self {
+        let response = match self {
             Self::Link(handle) => handle.unary(ask(1)).await,
             Self::Tonic(client) => client.clone().unary(ask(1)).await,
         };
-        answer.expect("an answer").into_inner().number
+        response.expect("an answer").into_inner().number
     }
 }
 

@@ -11,19 +11,19 @@ pub(crate) const COLUMNS: [&str; 5] = ["work", "figure", "measured", "aim", "res
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) work: String,
-    pub(crate) figure: &'static str,
+    pub(crate) metric: &'static str,
     pub(crate) measured: f64,
     pub(crate) aim: f64,
     pub(crate) more_is_better: bool,
 }
 
 impl Target {
-    pub(crate) fn at_least(work: &str, figure: &'static str, measured: f64, aim: f64) -> Self {
-        Self { work: work.to_owned(), figure, measured, aim, more_is_better: true }
+    pub(crate) fn at_least(work: &str, metric: &'static str, measured: f64, aim: f64) -> Self {
+        Self { work: work.to_owned(), metric, measured, aim, more_is_better: true }
     }
 
-    pub(crate) fn at_most(work: &str, figure: &'static str, measured: f64, aim: f64) -> Self {
-        Self { more_is_better: false, ..Self::at_least(work, figure, measured, aim) }
+    pub(crate) fn at_most(work: &str, metric: &'static str, measured: f64, aim: f64) -> Self {
+        Self { more_is_better: false, ..Self::at_least(work, metric, measured, aim) }
     }
 
     pub(crate) fn is_met(&self) -> bool {
@@ -34,6 +34,6 @@ impl Target {
         let bound = if self.more_is_better { "at least" } else { "at most" };
         let result = if self.is_met() { "met" } else { "**missed**" };
         let aim = format!("{bound} {}", self.aim);
-        vec![self.work.as_str().into(), self.figure.into(), hundredths(self.measured), aim.into(), result.into()]
+        vec![self.work.as_str().into(), self.metric.into(), hundredths(self.measured), aim.into(), result.into()]
     }
 }

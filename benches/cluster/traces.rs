@@ -1,6 +1,6 @@
 //! Measures what traces cost. A client calls a module, which calls another one: each sampled call has two spans.
 
-use outpost::Sources;
+use outpost::ConfigSources;
 use outpost_tests::{
     Obedient, app,
     collector::Collector,
@@ -28,9 +28,9 @@ pub(crate) fn serve(setup: &str) {
         ("OTEL_TRACES_SAMPLER", "parentbased_traceidratio"),
         ("OTEL_TRACES_SAMPLER_ARG", share),
     ];
-    let sources = Sources {
+    let sources = ConfigSources {
         environment: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        ..Sources::on_free_ports()
+        ..ConfigSources::on_free_ports()
     };
     runtime(1)
         .block_on(async { served::announce(app(Obedient::default()).start(&sources).await.expect("it starts")).await });

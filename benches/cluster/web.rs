@@ -5,7 +5,7 @@ pub(crate) mod sockets;
 use std::{fmt::Write as _, net::SocketAddr, sync::Arc};
 
 use axum::{Router, extract::Path, response::Html, routing::get, serve::ListenerExt as _};
-use outpost::{App, BoxError, Module, Sources};
+use outpost::{App, BoxError, ConfigSources, Module};
 use outpost_tests::{
     live,
     measure::{Process, drive, runtime},
@@ -46,7 +46,7 @@ pub(crate) fn serve(setup: &str) {
             let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
             return axum::serve(listener, router().merge(sockets::router())).await.expect("it serves");
         };
-        let mut sources = Sources::on_free_ports().set("ingress.max_sockets", "20000");
+        let mut sources = ConfigSources::on_free_ports().set("ingress.max_sockets", "20000");
         if seed != "-" {
             sources = sources.set("node.name", &format!("n{}", std::process::id()));
             sources = sources.set("cluster.seeds", &format!("[\"{seed}\"]"));

@@ -13,7 +13,7 @@ use crate::{
     args::common::NodeArgs,
     connect::{self, BearerToken, REQUEST_LIMIT, Target, not_grpc},
     error::CliError,
-    status::Answer,
+    status::ServerError,
 };
 
 const WHAT_CLUSTER: &str = "the question what the cluster is";
@@ -110,12 +110,12 @@ impl Admin {
         if let Some(unreachable) = not_grpc(&self.node.address, &connect::AddressSource::Node, status) {
             return unreachable.into();
         }
-        let answer = Answer::new(status, None);
-        match answer.code() {
-            Code::Unimplemented => CliError::NotAdmin { address: self.node.address.clone(), answer },
-            Code::Aborted => CliError::Changed(answer),
-            Code::InvalidArgument => CliError::Refused(answer),
-            _ => CliError::Answered(answer),
+        let response = ServerError::new(status, None);
+        match response.code() {
+            Code::Unimplemented => CliError::NotAdmin { address: self.node.address.clone(), response },
+            Code::Aborted => CliError::Changed(response),
+            Code::InvalidArgument => CliError::Refused(response),
+            _ => CliError::Server(response),
         }
     }
 }

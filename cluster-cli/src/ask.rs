@@ -8,8 +8,8 @@ pub(crate) fn agrees(question: &str) -> bool {
         return false;
     }
     let _ = write!(io::stderr(), "{question} [y/N] ");
-    let mut answer = String::new();
+    let mut response = String::new();
     // A closed terminal means no.
-    let _ = io::stdin().read_line(&mut answer);
-    matches!(answer.trim(), "y" | "Y" | "yes")
+    let _ = io::stdin().read_line(&mut response);
+    matches!(response.trim(), "y" | "Y" | "yes")
 }

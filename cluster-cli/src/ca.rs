@@ -20,7 +20,7 @@ use revoke::Revocations;
 use x509_parser::{extensions::GeneralName, pem::parse_x509_pem};
 
 use crate::{
-    args::trust::{CaInitArgs, CaIssueArgs, CaVerb},
+    args::ca::{CaCommand, CaInitArgs, CaIssueArgs},
     error::{CliError, authority::BadAuthority},
     files,
     output::Output,
@@ -37,28 +37,28 @@ fn bad(path: &Path) -> impl Fn(io::Error) -> BadAuthority + '_ {
 /// An authority in a folder.
 #[derive(Debug)]
 pub(crate) struct Authority {
-    folder: PathBuf,
+    dir: PathBuf,
     domain: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
     /// Returns the path of the authority's certificates.
-    pub(crate) fn authorities(folder: &Path) -> PathBuf {
-        folder.join("ca.pem")
+    pub(crate) fn authorities(dir: &Path) -> PathBuf {
+        dir.join("ca.pem")
     }
 
     /// Returns the path of the gossip keys.
-    pub(crate) fn gossip_keys(folder: &Path) -> PathBuf {
-        folder.join("gossip.keys")
+    pub(crate) fn gossip_keys(dir: &Path) -> PathBuf {
+        dir.join("gossip.keys")
     }
 
-    fn key(folder: &Path) -> PathBuf {
-        folder.join("ca.key")
+    fn key(dir: &Path) -> PathBuf {
+        dir.join("ca.key")
     }
 
     /// Creates an authority and a key for gossip.
-    pub(crate) fn init(folder: &Path, domain: &str, days: u32) -> Result<(), BadAuthority> {
+    pub(crate) fn init(dir: &Path, domain: &str, days: u32) -> Result<(), BadAuthority> {
         // A name in the domain parses only if the domain is valid.
         let name = format!("spiffe://{domain}/outpost/a/node/a");
         name.parse::<Identity>().map_err(|_| {
@@ -66,10 +66,10 @@ impl Authority {
                 "`{domain}` can't be a trust domain: use lower-case letters, digits, dashes, dots and underscores"
             ))
         })?;
-        files::folder(folder).map_err(bad(folder))?;
-        let certificate = Self::authorities(folder);
-        let key = Self::key(folder);
-        let gossip = Self::gossip_keys(folder);
+        files::dir(dir).map_err(bad(dir))?;
+        let certificate = Self::authorities(dir);
+        let key = Self::key(dir);
+        let gossip = Self::gossip_keys(dir);
         for path in [&certificate, &key, &gossip] {
             if path.exists() {
                 return Err(BadAuthority::Exists(path.clone()));
@@ -92,11 +92,11 @@ impl Authority {
         create(&certificate, made.pem().as_bytes())
     }
 
-    pub(crate) fn open(folder: &Path) -> Result<Self, BadAuthority> {
-        let certificate = Self::authorities(folder);
-        let key = Self::key(folder);
+    pub(crate) fn open(dir: &Path) -> Result<Self, BadAuthority> {
+        let certificate = Self::authorities(dir);
+        let key = Self::key(dir);
         if !certificate.exists() {
-            return Err(BadAuthority::Missing(folder.to_owned()));
+            return Err(BadAuthority::Missing(dir.to_owned()));
         }
         let pem = fs::read_to_string(&certificate).map_err(bad(&certificate))?;
         let domain = domain(&pem).map_err(|problem| BadAuthority::File { path: certificate.clone(), problem })?;
@@ -105,7 +105,7 @@ impl Authority {
             .map_err(|error| BadAuthority::File { path: key.clone(), problem: error.to_string() })?;
         let issuer = Issuer::from_ca_cert_pem(&pem, signing)
             .map_err(|error| BadAuthority::File { path: certificate, problem: error.to_string() })?;
-        Ok(Self { folder: folder.to_owned(), domain, issuer })
+        Ok(Self { dir: dir.to_owned(), domain, issuer })
     }
 
     /// Issues a certificate. An existing key is kept, so only one file changes, atomically. But if certificates of that
@@ -122,13 +122,13 @@ impl Authority {
         let uri = identity.to_string();
         // The URI must parse back to the same identity, and the name must not be that of one of the authority's own
         // files.
-        let taken = ["ca", "revocations"].iter().any(|own| name.eq_ignore_ascii_case(own));
+        let taken = ["ca", "crl"].iter().any(|own| name.eq_ignore_ascii_case(own));
         if uri.parse() != Ok(identity) || taken {
             return Err(BadAuthority::Name(format!("{uri} can't be a certificate's name; choose another")));
         }
         let issued = IssuedCertificate {
-            certificate: self.folder.join(format!("{name}.pem")),
-            key: self.folder.join(format!("{name}.key")),
+            certificate: self.dir.join(format!("{name}.pem")),
+            key: self.dir.join(format!("{name}.key")),
             name: uri.clone(),
         };
         // The file belongs to another identity: one of another cluster, or one with the other role.
@@ -140,7 +140,7 @@ impl Authority {
                 "{path} is {other}; take another name, or another folder with --dir"
             )));
         }
-        let revoked = Revocations::read(&self.folder)?;
+        let revoked = Revocations::read(&self.dir)?;
         let mut pair = match fs::read_to_string(&issued.key) {
             Ok(pem) => KeyPair::from_pem(&pem)
                 .map_err(|error| BadAuthority::File { path: issued.key.clone(), problem: error.to_string() })?,
@@ -215,9 +215,9 @@ fn create(path: &Path, content: &[u8]) -> Result<(), BadAuthority> {
     files::create(path, content).map_err(bad(path))
 }
 
-pub(crate) async fn run(verb: &CaVerb, out: &mut Output) -> Result<(), CliError> {
-    match verb {
-        CaVerb::Init(CaInitArgs { dir, domain, days }) => {
+pub(crate) async fn run(command: &CaCommand, out: &mut Output) -> Result<(), CliError> {
+    match command {
+        CaCommand::Init(CaInitArgs { dir, domain, days }) => {
             Authority::init(dir, domain, *days)?;
             let made = [Authority::authorities(dir), Authority::key(dir), Authority::gossip_keys(dir)];
             for (path, what) in made.iter().zip(["whom to trust", "who signs: keep it secret", "seals gossip: secret"])
@@ -225,7 +225,7 @@ pub(crate) async fn run(verb: &CaVerb, out: &mut Output) -> Result<(), CliError>
                 out.print(&format!("{}  {what}", path.display())).await?;
             }
         }
-        CaVerb::Issue(CaIssueArgs { nodes, operator, cluster, dir, days }) => {
+        CaCommand::Issue(CaIssueArgs { nodes, operator, cluster, dir, days }) => {
             let authority = Authority::open(dir)?;
             let roles = nodes.iter().cloned().map(Role::Node).chain(operator.iter().cloned().map(Role::Operator));
             for role in roles {
@@ -235,7 +235,7 @@ pub(crate) async fn run(verb: &CaVerb, out: &mut Output) -> Result<(), CliError>
                 out.print(&format!("{certificate}  {key}  {}", issued.name)).await?;
             }
         }
-        CaVerb::Revoke(args) => revoke::run(args, out).await?,
+        CaCommand::Revoke(args) => revoke::run(args, out).await?,
     }
     Ok(())
 }
@@ -254,17 +254,17 @@ mod tests {
         now.duration_since(SystemTime::UNIX_EPOCH).unwrap()
     }
 
-    fn read(issued: &IssuedCertificate, folder: &Path, at: Duration) -> Result<Credentials, BadCredentials> {
+    fn read(issued: &IssuedCertificate, dir: &Path, at: Duration) -> Result<Credentials, BadCredentials> {
         let [certificate, key, authorities] =
-            [issued.certificate.clone(), issued.key.clone(), Authority::authorities(folder)]
+            [issued.certificate.clone(), issued.key.clone(), Authority::authorities(dir)]
                 .map(|path| fs::read(path).unwrap());
         Credentials::from_pem(&certificate, &key, &authorities, at)
     }
 
     #[test]
     fn issued_certificate_is_trusted_until_it_expires() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("trust");
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("trust");
         Authority::init(&dir, "example.org", 2).unwrap();
         let authority = Authority::open(&dir).unwrap();
         let issued = authority.issue("shop", Role::Node("node-1".to_owned()), 1).unwrap();
@@ -282,22 +282,22 @@ mod tests {
 
     #[test]
     fn renewed_certificate_keeps_its_key() {
-        let folder = tempfile::tempdir().unwrap();
-        Authority::init(folder.path(), "example.org", 2).unwrap();
-        let authority = Authority::open(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        Authority::init(dir.path(), "example.org", 2).unwrap();
+        let authority = Authority::open(dir.path()).unwrap();
         let role = || Role::Operator("alice".to_owned());
         let first = authority.issue("shop", role(), 1).unwrap();
         let before = [&first.certificate, &first.key].map(|path| fs::read(path).unwrap());
         let again = authority.issue("shop", role(), 1).unwrap();
         assert_ne!(fs::read(&again.certificate).unwrap(), before[0]);
         assert_eq!(fs::read(&again.key).unwrap(), before[1]);
-        read(&again, folder.path(), now()).unwrap();
+        read(&again, dir.path(), now()).unwrap();
     }
 
     #[test]
     fn certificate_of_another_authority_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let [ours, theirs] = ["ours", "theirs"].map(|name| folder.path().join(name));
+        let temp = tempfile::tempdir().unwrap();
+        let [ours, theirs] = ["ours", "theirs"].map(|name| temp.path().join(name));
         for dir in [&ours, &theirs] {
             Authority::init(dir, "example.org", 2).unwrap();
         }
@@ -308,8 +308,8 @@ mod tests {
 
     #[test]
     fn revocation_list_grows_and_its_certificates_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path();
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path();
         Authority::init(dir, "example.org", 2).unwrap();
         let authority = Authority::open(dir).unwrap();
         let [first, second, third] =
@@ -353,9 +353,9 @@ mod tests {
     /// A key may have been stolen before its current certificate was made.
     #[test]
     fn all_certificates_of_a_key_are_revoked_together() {
-        let folder = tempfile::tempdir().unwrap();
-        Authority::init(folder.path(), "example.org", 2).unwrap();
-        let authority = Authority::open(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        Authority::init(dir.path(), "example.org", 2).unwrap();
+        let authority = Authority::open(dir.path()).unwrap();
         let [first, second] = [1, 2].map(|days| {
             let issued = authority.issue("shop", Role::Node("node-1".to_owned()), days).unwrap();
             fs::read_to_string(issued.certificate).unwrap()
@@ -366,8 +366,8 @@ mod tests {
 
     #[test]
     fn foreign_or_unreadable_certificate_is_not_revoked() {
-        let folder = tempfile::tempdir().unwrap();
-        let [ours, theirs] = ["ours", "theirs"].map(|name| folder.path().join(name));
+        let temp = tempfile::tempdir().unwrap();
+        let [ours, theirs] = ["ours", "theirs"].map(|name| temp.path().join(name));
         for dir in [&ours, &theirs] {
             Authority::init(dir, "example.org", 2).unwrap();
         }
@@ -391,23 +391,23 @@ mod tests {
         other.revoke(&[], 30).unwrap();
         fs::copy(Revocations::path(&theirs), Revocations::path(&ours)).unwrap();
         let error = own.revoke(&["node-1".to_owned()], 30).unwrap_err().to_string();
-        assert!(error.contains("revocations.pem") && error.contains("none of the authorities"), "{error}");
+        assert!(error.contains("crl.pem") && error.contains("none of the authorities"), "{error}");
     }
 
     #[test]
     fn authority_refuses_invalid_and_taken_names() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = Authority::open(folder.path()).unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        let missing = Authority::open(dir.path()).unwrap_err().to_string();
         assert!(missing.contains("outpost ca init"), "{missing}");
-        assert!(matches!(Authority::init(folder.path(), "Example Org", 2), Err(BadAuthority::Name(_))));
-        Authority::init(folder.path(), "example.org", 2).unwrap();
-        assert!(matches!(Authority::init(folder.path(), "example.org", 2), Err(BadAuthority::Exists(_))));
-        let authority = Authority::open(folder.path()).unwrap();
+        assert!(matches!(Authority::init(dir.path(), "Example Org", 2), Err(BadAuthority::Name(_))));
+        Authority::init(dir.path(), "example.org", 2).unwrap();
+        assert!(matches!(Authority::init(dir.path(), "example.org", 2), Err(BadAuthority::Exists(_))));
+        let authority = Authority::open(dir.path()).unwrap();
         for role in [
             Role::Node("Node 1".to_owned()),
             Role::Operator("../a".to_owned()),
             Role::Operator("ca".to_owned()),
-            Role::Node("revocations".to_owned()),
+            Role::Node("crl".to_owned()),
         ] {
             assert!(matches!(authority.issue("shop", role, 1), Err(BadAuthority::Name(_))));
         }

@@ -33,7 +33,7 @@ use crate::{
     names::{BadName, near, resolve},
     output::{self, Output},
     reflect::Reflection,
-    status::{Answer, printable},
+    status::{ServerError, printable},
     tunnel::Tunnel,
 };
 
@@ -232,14 +232,14 @@ async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
         }
     };
     let timed_out = |limit| CliError::TimedOut { what: "the call", limit, remedy: "--timeout allows no more" };
-    let answered = tokio::select! {
+    let responded = tokio::select! {
         Ok(error) = &mut fault => return Err(error),
-        answered = answers(channel, request, &method, args, out) => answered,
+        responded = responses(channel, request, &method, args, out) => responded,
         // A call with a single answer continues after stdout is closed, since the call may have other effects.
         () = output::closed(), if method.is_server_streaming() => return Err(CliError::StdoutClosed),
         () = expired => Err(CallFault::Status(Status::deadline_exceeded(""))),
     };
-    match answered {
+    match responded {
         Ok(()) => Ok(()),
         Err(CallFault::Cli(error)) => Err(error),
         Err(CallFault::Status(status)) => match deadline {
@@ -249,7 +249,7 @@ async fn call(call: Call<'_>, out: &mut Output) -> Result<(), CliError> {
             {
                 Err(timed_out(limit))
             }
-            _ => Err(CliError::Answered(Answer::new(&status, Some(method.parent_pool())))),
+            _ => Err(CliError::Server(ServerError::new(&status, Some(method.parent_pool())))),
         },
     }
 }
@@ -273,7 +273,7 @@ impl From<CliError> for CallFault {
 
 /// Sends the request and prints each answer as it arrives. gRPC sends every call as two streams; a single message is a
 /// stream of length one.
-async fn answers(
+async fn responses(
     channel: Channel,
     request: Request<BoxStream<'static, Vec<u8>>>,
     method: &MethodDescriptor,
@@ -289,9 +289,9 @@ async fn answers(
         .map_err(|error| Status::internal(format!("the method's name is no path: {error}")))?;
     let mapping = Mapping::new(&method.output());
     let options = WriteOptions { emit_defaults: args.emit_defaults, omit_invalid: true };
-    let mut answers = grpc.streaming(request, uri, BytesCodec).await?.into_inner();
+    let mut responses = grpc.streaming(request, uri, BytesCodec).await?.into_inner();
     let mut count = 0_usize;
-    while let Some(message) = answers.message().await? {
+    while let Some(message) = responses.message().await? {
         let text = mapping.write(&message, options).map_err(CliError::NotJson)?;
         for omitted in &text.omitted {
             let _ = writeln!(io::stderr(), "note: not printed, since it has no JSON form: {}", printable(omitted));
@@ -303,7 +303,7 @@ async fn answers(
         count += 1;
     }
     if count == 0 && !method.is_server_streaming() {
-        return Err(CliError::NoAnswer { method: path(method) }.into());
+        return Err(CliError::NoResponse { method: path(method) }.into());
     }
     Ok(())
 }

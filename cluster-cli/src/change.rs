@@ -1,4 +1,4 @@
-//! Verbs that change the cluster. Each sends a request, and then waits until the cluster has reached the requested
+//! Commands that change the cluster. Each sends a request, and then waits until the cluster has reached the requested
 //! state.
 
 pub(crate) mod adopt;
@@ -19,10 +19,7 @@ use tonic::Streaming;
 
 use crate::{
     admin::Admin,
-    args::{
-        change::ChangeArgs,
-        common::{DataOutput, NodeArgs},
-    },
+    args::common::{ChangeArgs, DataOutput, NodeArgs},
     error::CliError,
     output::Output,
     wait::{
@@ -102,7 +99,7 @@ impl ResultText<'_> {
 
 /// Returns the author of a change.
 fn by(args: &ChangeArgs) -> String {
-    asker(args.by.as_deref())
+    asker(args.author.as_deref())
 }
 
 /// Returns the given name, or `USER@HOST`.

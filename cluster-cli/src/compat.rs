@@ -1,4 +1,4 @@
-//! Checks whether two versions of a program are compatible: `check-compat`.
+//! Checks whether two versions of a program are compatible: `cluster check-compat`.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::{
     address::Address,
-    args::{call::TlsArgs, common::DataOutput, compat::CompatArgs},
+    args::{call::TlsArgs, cluster::CompatArgs, common::DataOutput},
     connect::{self, connect},
     error::{CliError, version::BadVersion},
     output::Output,
@@ -123,11 +123,11 @@ async fn by_reflection(address: Address, tls: &TlsArgs) -> Result<Vec<ServiceDes
 }
 
 /// Compiles all .proto files below a folder. Imports are relative to that folder.
-fn compiled(folder: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
+fn compiled(dir: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     let mut files = Vec::new();
-    below(folder, folder, &mut files).map_err(|error| CliError::File { path: folder.to_owned(), error })?;
+    below(dir, dir, &mut files).map_err(|error| CliError::File { path: dir.to_owned(), error })?;
     if files.is_empty() {
-        return Err(BadVersion::Empty(folder.to_owned()).into());
+        return Err(BadVersion::Empty(dir.to_owned()).into());
     }
     files.sort();
     // protobuf's own files come with the library, which can't read newer copies of them. So the folder comes last.
@@ -136,12 +136,12 @@ fn compiled(folder: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     let mut resolver = ChainFileResolver::new();
     resolver.add(google);
     resolver.add(Options);
-    resolver.add(IncludeFileResolver::new(folder.to_owned()));
+    resolver.add(IncludeFileResolver::new(dir.to_owned()));
     let mut compiler = protox::Compiler::with_file_resolver(resolver);
     compiler.include_imports(true);
     // Only the `Debug` text of these errors has the file, the line and the column.
     let bad = |error: protox::Error| {
-        let source = error.file().and_then(|file| fs::read_to_string(folder.join(file)).ok());
+        let source = error.file().and_then(|file| fs::read_to_string(dir.join(file)).ok());
         BadVersion::Proto(match source.as_deref().and_then(descriptors::edition) {
             Some((line, problem)) => format!("{}:{line}: {problem}", error.file().unwrap_or_default()),
             None => format!("{error:?}"),
@@ -155,8 +155,8 @@ fn compiled(folder: &Path) -> Result<Vec<ServiceDescriptor>, CliError> {
     Ok(pool.map_err(BadVersion::Proto)?.services().collect())
 }
 
-fn below(root: &Path, folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn below(root: &Path, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;
         if kind.is_dir() {
             below(root, &path, files)?;

@@ -91,7 +91,7 @@ impl Tls {
                 let Credentials { client, identity, .. } = credentials(files)?;
                 Ok(Some(Self { config: client, whom: ExpectedPeer::Beside(identity) }))
             }
-            Security::Cluster { name, authorities: path } => {
+            Security::Cluster { name, ca: path } => {
                 let authorities = fs::read(path).map_err(|error| CliError::File { path: path.clone(), error })?;
                 let config = mutual::without_certificate(&authorities);
                 let config = config.map_err(|problem| CliError::Refusal(format!("{}: {problem}", path.display())))?;
@@ -240,7 +240,7 @@ fn credentials(files: &Files) -> Result<Credentials, CliError> {
     let read = |path: &PathBuf| fs::read(path).map_err(|error| CliError::File { path: path.clone(), error });
     let certificate = read(&files.certificate)?;
     let key = read(&files.key)?;
-    let authorities = read(&files.authorities)?;
+    let authorities = read(&files.ca)?;
     #[expect(clippy::disallowed_methods, reason = "certificates are of the wall clock's time")]
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Credentials::from_pem(&certificate, &key, &authorities, now).map_err(|bad| {
@@ -248,7 +248,7 @@ fn credentials(files: &Files) -> Result<Credentials, CliError> {
             Part::Certificate => &files.certificate,
             Part::Key => &files.key,
             // The tool reads no revocation list.
-            Part::Authorities | Part::Revocations => &files.authorities,
+            Part::Authorities | Part::Revocations => &files.ca,
         };
         CliError::Refusal(format!("{}: {}", path.display(), bad.problem))
     })

@@ -7,11 +7,11 @@
 //! node = "10.0.0.5:7001"
 //! certificate = "/home/alice/alice.pem"
 //! key = "/home/alice/alice.key"
-//! authorities = "/home/alice/ca.pem"
+//! ca = "/home/alice/ca.pem"
 //!
 //! [contexts.ci]
 //! node = "10.0.0.5:7001"
-//! authorities = "/home/alice/ca.pem"
+//! ca = "/home/alice/ca.pem"
 //! cluster = "shop"
 //! token_file = "/home/alice/ci.token"
 //! ```
@@ -31,7 +31,7 @@ use crate::{
     address::ADMIN_PORT,
     args::{
         common::DataOutput,
-        trust::{ContextSetArgs, ContextVerb},
+        context::{ContextCommand, ContextSetArgs},
     },
     error::{CliError, context::BadContext},
     files,
@@ -65,7 +65,7 @@ pub(crate) struct Context {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    authorities: Option<PathBuf>,
+    ca: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ pub(crate) struct Context {
     pub(crate) ingress: Option<String>,
     /// The folder in which `outpost dev` runs, if the context is that of a local cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
 }
 
 /// The operator's certificate and key, and the trusted authorities.
@@ -83,7 +83,7 @@ pub(crate) struct Context {
 pub(crate) struct Files {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
-    pub(crate) authorities: PathBuf,
+    pub(crate) ca: PathBuf,
 }
 
 /// The way in which a context connects.
@@ -96,17 +96,15 @@ pub(crate) enum Security {
     /// authorities may sign certificates for others.
     Cluster {
         name: String,
-        authorities: PathBuf,
+        ca: PathBuf,
     },
 }
 
 /// Returns the path of the contexts file.
 pub(crate) fn path() -> Result<PathBuf, BadContext> {
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let folder = || set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
-    set("OUTPOST_CONTEXTS")
-        .or_else(|| folder().map(|folder| folder.join("outpost/contexts.toml")))
-        .ok_or(BadContext::NoHome)
+    let dir = || set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
+    set("OUTPOST_CONTEXTS").or_else(|| dir().map(|dir| dir.join("outpost/contexts.toml"))).ok_or(BadContext::NoHome)
 }
 
 impl Contexts {
@@ -126,8 +124,8 @@ impl Contexts {
     fn edit(change: impl FnOnce(&mut Self) -> Result<(), BadContext>) -> Result<(), BadContext> {
         let path = path()?;
         let bad = |problem: String| BadContext::File { path: path.clone(), problem };
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder).map_err(|error| bad(error.to_string()))?;
+        if let Some(dir) = path.parent() {
+            fs::create_dir_all(dir).map_err(|error| bad(error.to_string()))?;
         }
         let lock = fs::File::create(path.with_extension("lock")).map_err(|error| bad(error.to_string()))?;
         lock.lock().map_err(|error| bad(error.to_string()))?;
@@ -145,12 +143,11 @@ impl Contexts {
         let here = env::current_dir().unwrap_or_default();
         let name = self.default_in(&here)?;
         let context = self.named(name)?;
-        if let (Some(name), Some(folder)) = (name, context.and_then(|context| context.folder.as_ref()))
+        if let (Some(name), Some(dir)) = (name, context.and_then(|context| context.dir.as_ref()))
             && name != self.current.as_deref().unwrap_or_default()
-            && (self.current.is_some() || !here.starts_with(folder))
+            && (self.current.is_some() || !here.starts_with(dir))
         {
-            let _ =
-                writeln!(io::stderr(), "note: this is the cluster of `outpost dev` in {} ({name})", folder.display());
+            let _ = writeln!(io::stderr(), "note: this is the cluster of `outpost dev` in {} ({name})", dir.display());
         }
         Ok(context)
     }
@@ -159,11 +156,11 @@ impl Contexts {
     /// at the default address. Any other one belongs to another project.
     fn default_in(&self, here: &Path) -> Result<Option<&str>, BadContext> {
         let mut local: Vec<(&str, &Path)> =
-            self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.folder.as_deref()?))).collect();
+            self.contexts.iter().filter_map(|(name, it)| Some((name.as_str(), it.dir.as_deref()?))).collect();
         let default = format!("127.0.0.1:{ADMIN_PORT}");
-        let nearest = here.ancestors().find(|above| local.iter().any(|(_, folder)| folder == above));
+        let nearest = here.ancestors().find(|above| local.iter().any(|(_, dir)| dir == above));
         match nearest {
-            Some(nearest) => local.retain(|(_, folder)| *folder == nearest),
+            Some(nearest) => local.retain(|(_, dir)| *dir == nearest),
             None if self.current.is_some() => return Ok(self.current.as_deref()),
             None => local.retain(|(name, _)| self.contexts[*name].node.as_ref() == Some(&default)),
         }
@@ -171,7 +168,7 @@ impl Contexts {
             [] => Ok(None),
             [(name, _)] => Ok(Some(name)),
             _ => Err(BadContext::Several(
-                local.iter().map(|(name, folder)| format!("{name} in {}", folder.display())).collect(),
+                local.iter().map(|(name, dir)| format!("{name} in {}", dir.display())).collect(),
             )),
         }
     }
@@ -192,10 +189,10 @@ impl Contexts {
         BadContext::Unknown { name: name.to_owned(), known: self.contexts.keys().cloned().collect() }
     }
 
-    fn change(&mut self, verb: &ContextVerb) -> Result<(), BadContext> {
-        match verb {
-            ContextVerb::List { .. } => {}
-            ContextVerb::Set(args) => {
+    fn change(&mut self, command: &ContextCommand) -> Result<(), BadContext> {
+        match command {
+            ContextCommand::List { .. } => {}
+            ContextCommand::Set(args) => {
                 if args.name == "none" || args.name.is_empty() {
                     return Err(BadContext::Name(args.name.clone()));
                 }
@@ -205,12 +202,12 @@ impl Contexts {
                 // The first context becomes the current one.
                 self.current.get_or_insert_with(|| args.name.clone());
             }
-            ContextVerb::Use { name } if name == "none" => self.current = None,
-            ContextVerb::Use { name } => {
+            ContextCommand::Use { name } if name == "none" => self.current = None,
+            ContextCommand::Use { name } => {
                 self.named(Some(name))?;
                 self.current = Some(name.clone());
             }
-            ContextVerb::Remove { name } => {
+            ContextCommand::Remove { name } => {
                 self.contexts.remove(name).ok_or_else(|| self.unknown(name))?;
                 self.current.take_if(|current| current == name);
             }
@@ -226,9 +223,8 @@ fn absolute(path: &Path) -> PathBuf {
 
 impl Context {
     fn of(args: &ContextSetArgs) -> Self {
-        let [certificate, key, authorities, token_file] =
-            [&args.certificate, &args.key, &args.authorities, &args.token_file]
-                .map(|path| path.as_deref().map(absolute));
+        let [certificate, key, ca, token_file] =
+            [&args.certificate, &args.key, &args.ca, &args.token_file].map(|path| path.as_deref().map(absolute));
         let kubernetes = args.kubernetes.clone().map(|target| Place {
             target,
             namespace: args.namespace.clone(),
@@ -236,52 +232,52 @@ impl Context {
         });
         let node = args.node.as_ref().map(ToString::to_string);
         let cluster = args.cluster.clone();
-        Self { node, kubernetes, certificate, key, authorities, cluster, token_file, ingress: None, folder: None }
+        Self { node, kubernetes, certificate, key, ca, cluster, token_file, ingress: None, dir: None }
     }
 
     /// Returns the context of a local cluster.
-    pub(crate) fn local(folder: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<Files>) -> Self {
+    pub(crate) fn local(dir: PathBuf, admin: SocketAddr, ingress: SocketAddr, files: Option<Files>) -> Self {
         Self {
             node: Some(admin.to_string()),
             kubernetes: None,
             certificate: files.as_ref().map(|files| files.certificate.clone()),
             key: files.as_ref().map(|files| files.key.clone()),
-            authorities: files.map(|files| files.authorities),
+            ca: files.map(|files| files.ca),
             cluster: None,
             token_file: None,
             ingress: Some(ingress.to_string()),
-            folder: Some(folder),
+            dir: Some(dir),
         }
     }
 
     /// Returns whether this is the context of a local cluster that was killed, and so could not remove it.
     fn is_left_behind(&self) -> bool {
-        self.folder.is_some() && self.node.as_ref().is_none_or(|node| TcpStream::connect(node).is_err())
+        self.dir.is_some() && self.node.as_ref().is_none_or(|node| TcpStream::connect(node).is_err())
     }
 
     /// Returns the way to connect, or `None` if the context is incomplete.
     pub(crate) fn way(&self) -> Option<Security> {
-        let Self { certificate, key, authorities, cluster, .. } = self.clone();
-        match (certificate, key, authorities, cluster) {
+        let Self { certificate, key, ca, cluster, .. } = self.clone();
+        match (certificate, key, ca, cluster) {
             (None, None, None, None) => Some(Security::Plain),
-            (Some(certificate), Some(key), Some(authorities), None) => {
-                Some(Security::Certificate(Files { certificate, key, authorities }))
+            (Some(certificate), Some(key), Some(ca), None) => {
+                Some(Security::Certificate(Files { certificate, key, ca }))
             }
-            (None, None, Some(authorities), Some(name)) => Some(Security::Cluster { name, authorities }),
+            (None, None, Some(ca), Some(name)) => Some(Security::Cluster { name, ca }),
             _ => None,
         }
     }
 }
 
-pub(crate) async fn run(verb: &ContextVerb, out: &mut Output) -> Result<(), CliError> {
-    if let ContextVerb::List { output } = verb {
+pub(crate) async fn run(command: &ContextCommand, out: &mut Output) -> Result<(), CliError> {
+    if let ContextCommand::List { output } = command {
         let contexts = Contexts::load()?;
         return match output {
             DataOutput::Table => out.print_told(&listed(&contexts)).await,
             DataOutput::Json => out.print_json(&json!(contexts)).await,
         };
     }
-    Ok(Contexts::edit(|contexts| contexts.change(verb))?)
+    Ok(Contexts::edit(|contexts| contexts.change(command))?)
 }
 
 fn listed(contexts: &Contexts) -> String {
@@ -311,7 +307,7 @@ impl LocalContext {
             contexts.contexts.retain(|_, known| !known.is_left_behind());
             contexts.current.take_if(|current| !contexts.contexts.contains_key(current));
             match contexts.contexts.insert(name.clone(), context) {
-                Some(known) if known.folder.is_none() => Err(BadContext::Taken(name.clone())),
+                Some(known) if known.dir.is_none() => Err(BadContext::Taken(name.clone())),
                 _ => Ok(()),
             }
         })?;
@@ -322,7 +318,7 @@ impl LocalContext {
 impl Drop for LocalContext {
     fn drop(&mut self) {
         // If this fails, the old context leads to an error with a remedy.
-        let _ = Contexts::edit(|contexts| contexts.change(&ContextVerb::Remove { name: self.name.clone() }));
+        let _ = Contexts::edit(|contexts| contexts.change(&ContextCommand::Remove { name: self.name.clone() }));
     }
 }
 
@@ -336,11 +332,11 @@ mod tests {
             kubernetes: None,
             certificate: None,
             key: None,
-            authorities: None,
+            ca: None,
             cluster: None,
             token_file: None,
             ingress: None,
-            folder: None,
+            dir: None,
         }
     }
 
@@ -353,18 +349,18 @@ mod tests {
     #[test]
     fn written_file_parses_back_unchanged() {
         let mut contexts = two();
-        let files = Files { certificate: "/c".into(), key: "/k".into(), authorities: "/a".into() };
+        let files = Files { certificate: "/c".into(), key: "/k".into(), ca: "/a".into() };
         let whole =
             Context::local("/shop".into(), ([127, 0, 0, 1], 3).into(), ([127, 0, 0, 1], 2).into(), Some(files.clone()));
         assert_eq!(whole.way(), Some(Security::Certificate(files)));
         contexts.contexts.insert("c".to_owned(), whole);
         let cluster = Context {
-            authorities: Some("/a".into()),
+            ca: Some("/a".into()),
             cluster: Some("shop".to_owned()),
             token_file: Some("/t".into()),
             ..context("10.0.0.5:1")
         };
-        assert_eq!(cluster.way(), Some(Security::Cluster { name: "shop".to_owned(), authorities: "/a".into() }));
+        assert_eq!(cluster.way(), Some(Security::Cluster { name: "shop".to_owned(), ca: "/a".into() }));
         contexts.contexts.insert("d".to_owned(), cluster);
         assert_eq!(toml::from_str::<Contexts>(&toml::to_string(&contexts).unwrap()).unwrap(), contexts);
     }
@@ -383,17 +379,15 @@ mod tests {
     #[test]
     fn folder_chooses_among_local_clusters() {
         let mut contexts = two();
-        for (name, folder) in [("dev-7000", "/srv/shop"), ("dev-7040", "/srv/shop/admin")] {
-            contexts
-                .contexts
-                .insert(name.to_owned(), Context { folder: Some(folder.into()), ..context("127.0.0.1:3") });
+        for (name, dir) in [("dev-7000", "/srv/shop"), ("dev-7040", "/srv/shop/admin")] {
+            contexts.contexts.insert(name.to_owned(), Context { dir: Some(dir.into()), ..context("127.0.0.1:3") });
         }
         for (here, name) in [("/srv/shop/src", "dev-7000"), ("/srv/shop/admin", "dev-7040"), ("/srv/shop2", "a")] {
             assert_eq!(contexts.default_in(Path::new(here)).unwrap(), Some(name), "{here}");
         }
         contexts.current = None;
         assert_eq!(contexts.default_in(Path::new("/")).unwrap(), None, "both belong to other projects");
-        let usual = Context { folder: Some("/srv/shop/admin".into()), ..context("127.0.0.1:7001") };
+        let usual = Context { dir: Some("/srv/shop/admin".into()), ..context("127.0.0.1:7001") };
         contexts.contexts.insert("dev-7000".to_owned(), usual);
         assert_eq!(contexts.default_in(Path::new("/")).unwrap(), Some("dev-7000"));
         let several = contexts.default_in(Path::new("/srv/shop/admin")).unwrap_err().to_string();
@@ -406,18 +400,18 @@ mod tests {
         contexts.contexts.insert("c".to_owned(), Context { key: Some("/k".into()), ..context("127.0.0.1:3") });
         let half = contexts.choose(Some("c")).unwrap_err().to_string();
         assert!(half.contains("`c`") && half.contains("not all"), "{half}");
-        assert_eq!(Context { authorities: Some("/a".into()), ..context("127.0.0.1:3") }.way(), None);
+        assert_eq!(Context { ca: Some("/a".into()), ..context("127.0.0.1:3") }.way(), None);
     }
 
     #[test]
     fn removed_context_is_no_longer_current() {
         let mut contexts = two();
-        contexts.change(&ContextVerb::Remove { name: "a".to_owned() }).unwrap();
+        contexts.change(&ContextCommand::Remove { name: "a".to_owned() }).unwrap();
         assert_eq!(contexts.current, None);
-        assert!(contexts.change(&ContextVerb::Use { name: "a".to_owned() }).is_err());
-        contexts.change(&ContextVerb::Use { name: "b".to_owned() }).unwrap();
+        assert!(contexts.change(&ContextCommand::Use { name: "a".to_owned() }).is_err());
+        contexts.change(&ContextCommand::Use { name: "b".to_owned() }).unwrap();
         assert_eq!(contexts.current.as_deref(), Some("b"));
-        contexts.change(&ContextVerb::Use { name: "none".to_owned() }).unwrap();
+        contexts.change(&ContextCommand::Use { name: "none".to_owned() }).unwrap();
         assert_eq!(contexts.current, None);
     }
 }

@@ -31,7 +31,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq as _;
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::{admin::Admin, args::traffic::DashboardArgs, error::CliError, output::Output};
+use crate::{admin::Admin, args::dashboard::DashboardArgs, error::CliError, output::Output};
 use api::Api;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &DashboardArgs, out: &mut Output) -> Result<(), Cl
         while connections.try_join_next().is_some() {}
         let site = Arc::clone(&site);
         connections.spawn(async move {
-            let service = service_fn(|request: http::Request<_>| site.answer(request.into_parts().0));
+            let service = service_fn(|request: http::Request<_>| site.handle(request.into_parts().0));
             http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await
         });
     }
@@ -98,7 +98,7 @@ fn open_browser(url: &str) -> io::Result<tempfile::NamedTempFile> {
 }
 
 impl Site {
-    async fn answer(&self, request: Parts) -> Result<Response<Body>, Infallible> {
+    async fn handle(&self, request: Parts) -> Result<Response<Body>, Infallible> {
         let path = request.uri.path();
         let shown =
             request.headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
@@ -122,9 +122,9 @@ impl Site {
                 pages::module(&*self.api.snapshot().await?, &self.api.explain(module).await?)
             }
             ("GET", ["plan", module, node]) => self.api.plan(module, node).await?,
-            ("POST", ["move", module, node]) => json!(self.api.begin_move(module, node, None).await?),
+            ("POST", ["move", module, node]) => json!(self.api.start_move(module, node, None).await?),
             ("POST", ["move", module, node, index]) if let Ok(index) = index.parse() => {
-                json!(self.api.begin_move(module, node, Some(index)).await?)
+                json!(self.api.start_move(module, node, Some(index)).await?)
             }
             ("GET", ["events"]) => {
                 let lines = self.api.events().await?.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into())));

@@ -1,4 +1,4 @@
-//! `deliveries`: shows and changes events, one-way calls, reminders and job runs.
+//! `delivery`: shows and changes events, one-way calls, reminders and job runs.
 
 mod change;
 mod list;
@@ -11,25 +11,25 @@ use outpost_proto::{
 
 use crate::{
     admin::Admin,
-    args::deliveries::{DeliveriesArgs, DeliveriesVerb, FilterArgs},
+    args::delivery::{DeliveryCommand, FilterArgs},
     error::CliError,
     names,
     output::Output,
     status::printable,
 };
 
-pub(crate) async fn run(args: &DeliveriesArgs, out: &mut Output) -> Result<(), CliError> {
-    match &args.verb {
-        Some(DeliveriesVerb::Retry(selection)) => change::apply(selection, Action::Retry, out).await,
-        Some(DeliveriesVerb::Discard(discard)) => {
-            let action = if discard.pending { Action::DiscardPending } else { Action::Discard };
-            change::apply(&discard.selection, action, out).await
-        }
-        Some(DeliveriesVerb::Run(job)) => change::run_job(job, out).await,
-        None => match &args.module {
+pub(crate) async fn run(command: &DeliveryCommand, out: &mut Output) -> Result<(), CliError> {
+    match command {
+        DeliveryCommand::List(args) => match &args.module {
             Some(module) => list::run(module, args, out).await,
             None => summary::run(&args.list, out).await,
         },
+        DeliveryCommand::Retry(selection) => change::apply(selection, Action::Retry, out).await,
+        DeliveryCommand::Discard(discard) => {
+            let action = if discard.pending { Action::DiscardPending } else { Action::Discard };
+            change::apply(&discard.selection, action, out).await
+        }
+        DeliveryCommand::Run(job) => change::run_job(job, out).await,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shows what one node reports about itself: `status --local`, `modules --local` and the call graph.
+//! Shows what one node reports about itself: `status --local`, `module list --local` and the call graph.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::{
     admin::Admin,
     args::{
         common::DataOutput,
-        look::{ModulesArgs, ModulesOutput, StatusArgs},
+        module::{ModuleListArgs, ModuleListOutput},
+        status::StatusArgs,
     },
     connect::Target,
     error::CliError,
@@ -34,12 +35,14 @@ pub(crate) async fn status(args: &StatusArgs, out: &mut Output) -> Result<(), Cl
     }
 }
 
-pub(crate) async fn modules(args: &ModulesArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn modules(args: &ModuleListArgs, out: &mut Output) -> Result<(), CliError> {
     let described = ask(&Target::of(&args.node).await?).await?;
     match args.output {
-        ModulesOutput::Table => out.print(&describe::table(&described.modules, &described.cycles)).await,
-        ModulesOutput::Mermaid => out.print(&Graph::new(&described, [].into()).mermaid()).await,
-        ModulesOutput::Json => out.print_json(&json!({"modules": described.modules, "cycles": described.cycles})).await,
+        ModuleListOutput::Table => out.print(&describe::table(&described.modules, &described.cycles)).await,
+        ModuleListOutput::Mermaid => out.print(&Graph::new(&described, [].into()).mermaid()).await,
+        ModuleListOutput::Json => {
+            out.print_json(&json!({"modules": described.modules, "cycles": described.cycles})).await
+        }
     }
 }
 

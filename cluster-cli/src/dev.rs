@@ -15,13 +15,13 @@ mod child;
 mod command;
 mod flags;
 mod fleet;
-mod folder;
 mod lines;
 mod overrides;
 mod ports;
 mod probe;
 mod program;
 mod project;
+mod work_dir;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -40,7 +40,6 @@ use child::{Child, ChildEvent};
 use command::Command;
 use flags::Flags;
 use fleet::{Action, Event, Fleet};
-use folder::{Folder, absolute};
 use futures_util::{Stream, StreamExt as _};
 use lines::Prefix;
 use outpost_identity::Role;
@@ -56,6 +55,7 @@ use tokio::{
     task::JoinSet,
     time::{self, Instant},
 };
+use work_dir::{WorkDir, absolute};
 
 use crate::{
     args::dev::DevArgs,
@@ -71,16 +71,16 @@ use crate::{
 pub(crate) async fn run(args: &DevArgs, out: &mut Output) -> Result<(), CliError> {
     let (source, arguments) = source(args).await?;
     let mut signals = Signals::listen().map_err(BadDev::Signals)?;
-    let folder = Folder::open(&args.dir)?;
-    let dir = &folder.path;
-    let trust = if args.plain { None } else { Some(Trust::open(dir, &flags::cluster(&args.settings))?) };
-    let mut builds = pin!(Builder::events(source, args.watch.then(|| dir.clone().into())).fuse());
+    let dir = WorkDir::open(&args.dir)?;
+    let root = &dir.path;
+    let trust = if args.insecure { None } else { Some(Trust::open(root, &flags::cluster(&args.settings))?) };
+    let mut builds = pin!(Builder::events(source, args.watch.then(|| root.clone().into())).fuse());
     let operator = trust.as_ref().map(Trust::operator).transpose()?;
     let stdin = Some(BufReader::new(tokio::io::stdin()).lines());
     let mut shell = Shell {
         args,
         arguments,
-        folder,
+        dir,
         stdin,
         trust,
         operator,
@@ -122,28 +122,28 @@ async fn source(args: &DevArgs) -> Result<(Source, &[OsString]), BadDev> {
 
 /// The certificates and keys of the cluster, in a folder beside the nodes' own.
 struct Trust {
-    folder: String,
+    dir: String,
     authority: Authority,
     cluster: String,
 }
 
 impl Trust {
-    fn open(dir: &str, cluster: &str) -> Result<Self, BadAuthority> {
+    fn open(root: &str, cluster: &str) -> Result<Self, BadAuthority> {
         const YEARS: u32 = 10 * 365;
-        let folder = format!("{dir}/trust");
-        let path = Path::new(&folder);
+        let dir = format!("{root}/trust");
+        let path = Path::new(&dir);
         if !Authority::authorities(path).exists() {
             Authority::init(path, "outpost.local", YEARS)?;
         }
         let authority = Authority::open(path)?;
-        Ok(Self { folder, authority, cluster: cluster.to_owned() })
+        Ok(Self { dir, authority, cluster: cluster.to_owned() })
     }
 
     /// Returns the credentials of the user.
     fn operator(&self) -> Result<Files, BadAuthority> {
         let issued = self.issue(Role::Operator("dev".to_owned()))?;
-        let authorities = Authority::authorities(Path::new(&self.folder));
-        Ok(Files { certificate: issued.certificate, key: issued.key, authorities })
+        let ca = Authority::authorities(Path::new(&self.dir));
+        Ok(Files { certificate: issued.certificate, key: issued.key, ca })
     }
 
     fn issue(&self, role: Role) -> Result<IssuedCertificate, BadAuthority> {
@@ -157,7 +157,7 @@ struct Shell<'a> {
     args: &'a DevArgs,
     /// The user's arguments for the program.
     arguments: &'a [OsString],
-    folder: Folder,
+    dir: WorkDir,
     stdin: Stdin,
     trust: Option<Trust>,
     /// The credentials of the user, if the cluster has certificates.
@@ -233,9 +233,8 @@ impl Shell<'_> {
 
     /// Adds a context, so that the tool finds the cluster while this command runs.
     async fn context(&mut self, front: Block) -> Result<Option<LocalContext>, CliError> {
-        let folder = absolute(Path::new("."))?;
-        match LocalContext::begin(Context::local(folder.into(), front.admin(), front.ingress(), self.operator.clone()))
-        {
+        let dir = absolute(Path::new("."))?;
+        match LocalContext::begin(Context::local(dir.into(), front.admin(), front.ingress(), self.operator.clone())) {
             Ok(local) => Ok(Some(local)),
             Err(error) => {
                 self.say(&format!("note: the tool does not find this cluster by itself: {error}")).await?;
@@ -251,9 +250,9 @@ impl Shell<'_> {
         context: Option<&LocalContext>,
     ) -> Result<(), CliError> {
         let nodes = count(self.ports.len(), "node");
-        let known = &self.folder.known_nodes;
+        let known = &self.dir.known_nodes;
         let state = if known.is_empty() { "new" } else { "from an earlier run; remove the folder to begin anew" };
-        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.folder.path)];
+        let mut lines = vec![format!("{nodes} of {}; data in {} ({state})", build.origin.display(), self.dir.path)];
         lines.push(format!("any     clients {}  operators {}", front.ingress(), front.admin()));
         for (index, block) in self.ports.iter().enumerate() {
             let [ingress, admin, cluster] = [block.ingress(), block.admin(), block.cluster()];
@@ -267,11 +266,11 @@ impl Shell<'_> {
                  type `add` for each, or run with --nodes {}. For a new cluster, remove {}",
                 others.join(", "),
                 others.iter().filter_map(|name| name.strip_prefix("node-")?.parse::<u16>().ok()).max().unwrap_or_default(),
-                self.folder.path
+                self.dir.path
             ));
         }
         if self.trust.is_some() {
-            lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.folder.path));
+            lines.push(format!("nodes and operators need certificates, which are in {}/trust", self.dir.path));
         }
         lines.push("in another terminal in this folder: outpost status, outpost move MODULE --to NODE".to_owned());
         lines.extend(context.map(|context| format!("in other folders: export OUTPOST_CONTEXT={}", context.name)));
@@ -399,17 +398,17 @@ impl Shell<'_> {
     }
 
     fn program_of(&self, node: usize, build: &Build) -> Result<child::Program, CliError> {
-        let data_dir = flags::data_dir(&self.folder.path, node);
-        fs::create_dir_all(&data_dir).map_err(|error| BadDev::Folder { path: data_dir.clone().into(), error })?;
+        let data_dir = flags::data_dir(&self.dir.path, node);
+        fs::create_dir_all(&data_dir).map_err(|error| BadDev::Dir { path: data_dir.clone().into(), error })?;
         if let Some(trust) = &self.trust {
             trust.issue(Role::Node(flags::name(node)))?;
         }
         let settings: Vec<_> = self.overrides.setting().into_iter().chain(self.args.settings.clone()).collect();
         let flags = Flags {
             node,
-            trust: self.trust.as_ref().map(|trust| trust.folder.as_str()),
+            trust: self.trust.as_ref().map(|trust| trust.dir.as_str()),
             ports: &self.ports,
-            dir: &self.folder.path,
+            dir: &self.dir.path,
             // Nodes that are added later join the existing cluster.
             begin_with: usize::from(self.args.nodes),
             settings: &settings,
@@ -419,7 +418,7 @@ impl Shell<'_> {
             path: build.path(),
             arguments: arguments.collect(),
             colours: colours(),
-            lock: self.folder.lock()?,
+            lock: self.dir.lock()?,
         })
     }
 

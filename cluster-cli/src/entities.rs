@@ -1,4 +1,4 @@
-//! `entities`: lists, shows, deletes, exports and imports the entities of a durable module.
+//! `entity`: lists, shows, deletes, exports and imports the entities of a durable module.
 
 mod line;
 mod progress;
@@ -15,7 +15,7 @@ use crate::{
     admin::Admin,
     args::{
         common::{DataOutput, NodeArgs},
-        entities::{DeleteArgs, EntitiesVerb, EntityArgs, GetArgs, ListArgs},
+        entity::{DeleteArgs, EntityArgs, EntityCommand, EntityListArgs, GetArgs},
     },
     change::asker,
     error::CliError,
@@ -28,13 +28,13 @@ use line::Line;
 /// The most characters of a state in a list.
 const SHOWN: usize = 80;
 
-pub(crate) async fn run(verb: &EntitiesVerb, out: &mut Output) -> Result<(), CliError> {
-    match verb {
-        EntitiesVerb::List(args) => list(args, out).await,
-        EntitiesVerb::Get(args) => get(args, out).await,
-        EntitiesVerb::Delete(args) => delete(args, out).await,
-        EntitiesVerb::Export(args) => transfer::export(args, out).await,
-        EntitiesVerb::Import(args) => transfer::import(args, out).await,
+pub(crate) async fn run(command: &EntityCommand, out: &mut Output) -> Result<(), CliError> {
+    match command {
+        EntityCommand::List(args) => list(args, out).await,
+        EntityCommand::Get(args) => get(args, out).await,
+        EntityCommand::Delete(args) => delete(args, out).await,
+        EntityCommand::Export(args) => transfer::export(args, out).await,
+        EntityCommand::Import(args) => transfer::import(args, out).await,
     }
 }
 
@@ -70,7 +70,7 @@ impl Entities {
     }
 }
 
-async fn list(args: &ListArgs, out: &mut Output) -> Result<(), CliError> {
+async fn list(args: &EntityListArgs, out: &mut Output) -> Result<(), CliError> {
     let after = args.after.clone().map(String::into_bytes);
     let request = EntitiesRequest { after, limit: args.limit, count: true, ..EntitiesRequest::default() };
     let EntitiesResponse { entities, total, .. } = Entities::of(&args.module, &args.node).await?.read(request).await?;
@@ -113,8 +113,8 @@ async fn delete(args: &DeleteArgs, out: &mut Output) -> Result<(), CliError> {
     let request = PutEntitiesRequest {
         entities: vec![StoredEntity { key, ..StoredEntity::default() }],
         overwrite: true,
-        by: asker(args.change.by.as_deref()),
-        why: args.why.clone(),
+        author: asker(args.change.author.as_deref()),
+        reason: args.reason.clone(),
         ..PutEntitiesRequest::default()
     };
     let deleted = entities.write(request).await?;

@@ -14,7 +14,7 @@ use self::{
     authority::BadAuthority, context::BadContext, dev::BadDev, document::BadDocument, new::BadProject,
     unreachable::Unreachable, version::BadVersion,
 };
-use crate::{address::Address, exit, json::BadJson, names::BadName, status::Answer, tunnel::NoTunnel};
+use crate::{address::Address, exit, json::BadJson, names::BadName, status::ServerError, tunnel::NoTunnel};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -22,17 +22,19 @@ pub(crate) enum CliError {
     Unreachable(#[from] Unreachable),
     #[error("{0}")]
     NoTunnel(#[from] NoTunnel),
-    #[error("{address} has no admin API ({answer}); set the node's admin.listen with --node, this may be its ingress")]
-    NotAdmin { address: Address, answer: Answer },
+    #[error(
+        "{address} has no admin API ({response}); set the node's admin.listen with --node, this may be its ingress"
+    )]
+    NotAdmin { address: Address, response: ServerError },
     #[error("the node at {node} is {state} and has no ingress yet; try again, or set a server with --address")]
     NoIngress { node: Address, state: String },
     #[error("node {node} told `{ingress}` as its ingress, which is no address; set a server with --address")]
     BadIngress { node: Address, ingress: String },
     #[error(
-        "{address} has no server reflection ({answer}), which tells what its methods take; \
+        "{address} has no server reflection ({response}), which tells what its methods take; \
          turn it on there (`ingress.reflection` of an Outpost application)"
     )]
-    NoReflection { address: Address, answer: Answer },
+    NoReflection { address: Address, response: ServerError },
     #[error("{address} described its services wrongly: {fault}")]
     Descriptors { address: Address, fault: String },
     #[error("{0}")]
@@ -49,14 +51,14 @@ pub(crate) enum CliError {
     Document(#[from] BadDocument),
     /// The cluster rejected the request as invalid.
     #[error("{0}")]
-    Refused(Answer),
+    Refused(ServerError),
     #[error("{0}\n  nothing was done; look at it again, and try with the index that is in force now")]
-    Changed(Answer),
+    Changed(ServerError),
     #[error("{address} ended its answer without a word of the cluster; is it stopping? ask another node with --node")]
     NoCluster { address: Address },
-    #[error("module `{module}` has no host: {why}; `outpost why {module}` tells more")]
+    #[error("module `{module}` has no host: {why}; `outpost module describe {module}` tells more")]
     NoHost { module: String, why: String },
-    #[error("there is no version {version} of the placement; `outpost history` lists them")]
+    #[error("there is no version {version} of the placement; `outpost placement history` lists them")]
     NoVersion { version: u64 },
     #[error("there is no placement before version {placement}, which is in force")]
     NothingBefore { placement: u64 },
@@ -66,7 +68,7 @@ pub(crate) enum CliError {
     WaitTimedOut { what: String, limit: Duration, last: String, goes_on: String },
     #[error("not waited for {what}; {goes_on}")]
     Interrupted { what: String, goes_on: String },
-    /// The result of `plan` if there are changes. Not a failure.
+    /// The result of `placement plan` if there are changes. Not a failure.
     #[error("something would change")]
     WouldChange,
     /// The result of `status --check`.
@@ -90,11 +92,11 @@ pub(crate) enum CliError {
     #[error("can't read stdin: {0}")]
     Stdin(io::Error),
     #[error("{0}")]
-    Answered(Answer),
+    Server(ServerError),
     #[error("DEADLINE_EXCEEDED: {what} did not end within {}; {remedy}", humantime::format_duration(*limit))]
     TimedOut { what: &'static str, limit: Duration, remedy: &'static str },
     #[error("`{method}` answered without a message")]
-    NoAnswer { method: String },
+    NoResponse { method: String },
     #[error("an answer has no JSON: {0}")]
     NotJson(String),
     #[error("can't write to stdout: {0}")]
@@ -119,14 +121,14 @@ impl CliError {
             | Self::BadIngress { .. }
             | Self::NoReflection { .. }
             | Self::Descriptors { .. }
-            | Self::Answered(_)
+            | Self::Server(_)
             | Self::TimedOut { .. }
-            | Self::NoAnswer { .. }
+            | Self::NoResponse { .. }
             | Self::NotJson(_)
             | Self::Stdout(_)
             | Self::NoCluster { .. }
             | Self::NoHost { .. }
-            | Self::Failed(_) => exit::ANSWERED,
+            | Self::Failed(_) => exit::FAILURE,
             Self::WaitTimedOut { .. } => exit::TIMED_OUT,
             Self::Changed(_) => exit::CHANGED,
             Self::WouldChange => exit::WOULD_CHANGE,

@@ -37,6 +37,6 @@ pub(crate) fn create(path: &Path, content: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// The system's error.
-pub(crate) fn folder(path: &Path) -> io::Result<()> {
+pub(crate) fn dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

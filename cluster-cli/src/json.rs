@@ -180,7 +180,7 @@ impl Parser {
 
     /// Returns the wire bytes of a message.
     pub(crate) fn parse(&self, document: &Document) -> Result<Vec<u8>, BadJson> {
-        self.mapping.read(&document.text, UnknownNames::Refuse).map_err(|error| {
+        self.mapping.read(&document.text, UnknownNames::Reject).map_err(|error| {
             let mut at = document.at;
             at.advance(before(&document.text, error.line, error.column));
             let message = error.message.and_then(|name| self.types.get_message_by_name(&name));

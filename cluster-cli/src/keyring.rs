@@ -6,16 +6,16 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, trust::KeyringVerb},
+    args::{common::DataOutput, keyring::KeyringCommand},
     error::CliError,
     output::Output,
     text::table,
 };
 
-pub(crate) async fn run(verb: &KeyringVerb, out: &mut Output) -> Result<(), CliError> {
-    let args = match verb {
-        KeyringVerb::Generate => return out.print(&GossipKey::new(rand::random()).secret()).await,
-        KeyringVerb::List(args) => args,
+pub(crate) async fn run(command: &KeyringCommand, out: &mut Output) -> Result<(), CliError> {
+    let args = match command {
+        KeyringCommand::Generate => return out.print(&GossipKey::new(rand::random()).secret()).await,
+        KeyringCommand::List(args) => args,
     };
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
     let nodes: Vec<&ClusterNode> =

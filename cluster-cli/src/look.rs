@@ -1,10 +1,10 @@
-//! Verbs that show the cluster. Each has a file of its own, with a pure function from the cluster's state to text.
+//! Commands that show the cluster. Each has a file of its own, with a pure function from the cluster's state to text.
 
 pub(crate) mod audit;
 pub(crate) mod events;
 pub(crate) mod graph;
 pub(crate) mod history;
-mod hosts;
+pub(crate) mod hosts;
 pub(crate) mod modules;
 pub(crate) mod moves;
 pub(crate) mod nodes;

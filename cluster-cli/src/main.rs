@@ -12,7 +12,7 @@
 //!             │    ├─ reflect    the server's descriptors, by server reflection
 //!             │    ├─ json       text to messages, one by one as they come
 //!             │    └─ codec      messages as bytes, since their types are known only at run time
-//!             ├─ check-compat ───▶ .proto files, descriptors, or reflect
+//!             ├─ compat ─────────▶ .proto files, descriptors, or reflect
 //!             ├─ ca, token, context ─▶ files: credentials, and the cluster to use
 //!             │    └─ tunnel     connections into Kubernetes, by kubectl
 //!             ├─ new ────────────▶ files: a project
@@ -32,7 +32,9 @@ use clap::{CommandFactory as _, Parser as _};
 use outpost_proto::descriptors;
 
 use crate::{
-    args::{Cli, Verb},
+    args::{
+        Cli, Command, cluster::ClusterCommand, module::ModuleCommand, node::NodeCommand, placement::PlacementCommand,
+    },
     error::CliError,
     output::Output,
 };
@@ -85,14 +87,14 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             let _ = writeln!(io::stderr(), "error: can't start: {error}");
-            return ExitCode::from(exit::ANSWERED);
+            return ExitCode::from(exit::FAILURE);
         }
     };
     let code = runtime.block_on(async {
         // `dev` must stop its child processes before it ends.
-        let ends_itself = matches!(cli.verb, Verb::Dev(_));
+        let ends_itself = matches!(cli.command, Command::Dev(_));
         tokio::select! {
-            // The verb is polled first, since a verb that waits for a change explains what Ctrl-C does not end.
+            // The command is polled first, since a command that waits for a change explains what Ctrl-C does not end.
             biased;
             ran = run(cli) => code(ran),
             Ok(()) = tokio::signal::ctrl_c(), if !ends_itself => exit::INTERRUPTED,
@@ -105,43 +107,54 @@ fn main() -> ExitCode {
 
 async fn run(cli: Cli) -> Result<(), CliError> {
     let out = &mut Output::stdout();
-    match cli.verb {
-        Verb::Status(args) => look::status::run(&args, out).await,
-        Verb::Nodes(args) => look::nodes::run(&args, out).await,
-        Verb::Modules(args) => look::modules::run(&args, out).await,
-        Verb::Why(args) => look::why::run(&args, out).await,
-        Verb::Tree(args) => look::tree::run(&args, out).await,
-        Verb::Graph(args) => look::graph::run(&args, out).await,
-        Verb::Dashboard(args) => dashboard::run(&args, out).await,
-        Verb::Top(args) => look::top::run(&args, out).await,
-        Verb::Deliveries(args) => deliveries::run(&args, out).await,
-        Verb::Entities(verb) => entities::run(&verb, out).await,
-        Verb::Adopt(args) => change::adopt::run(&args, out).await,
-        Verb::Split(args) => change::split::run(&args, out).await,
-        Verb::Events(args) => look::events::run(&args, out).await,
-        Verb::Audit(args) => look::audit::run(&args, out).await,
-        Verb::History(args) => look::history::run(&args, out).await,
-        Verb::Plan(args) => change::document::plan(&args, out).await,
-        Verb::Apply(args) => change::document::apply(&args, out).await,
-        Verb::Rollback(args) => change::document::rollback(&args, out).await,
-        Verb::Drain(args) => change::drain::run(&args, out).await,
-        Verb::Move(args) => change::relocate::run(&args, out).await,
-        Verb::Scale(args) => change::rule::scale(&args, out).await,
-        Verb::Pin(args) => change::rule::pin(&args, out).await,
-        Verb::Unpin(args) => change::rule::unpin(&args, out).await,
-        Verb::Cordon(args) => change::node::cordon(&args, true, out).await,
-        Verb::Uncordon(args) => change::node::cordon(&args, false, out).await,
-        Verb::Forget(args) => change::node::forget(&args, out).await,
-        Verb::Voters(args) => change::voters::run(&args, out).await,
-        Verb::Call(args) => call::run(&args, out).await,
-        Verb::Ca(verb) => ca::run(&verb, out).await,
-        Verb::Keyring(verb) => keyring::run(&verb, out).await,
-        Verb::Token(verb) => token::run(&verb, out).await,
-        Verb::Context(verb) => context::run(&verb, out).await,
-        Verb::CheckCompat(args) => compat::run(&args, out).await,
-        Verb::New(args) => new::run(&args, out).await,
-        Verb::Dev(args) => dev::run(&args, out).await,
-        Verb::Completions { shell } => {
+    match cli.command {
+        Command::New(args) => new::run(&args, out).await,
+        Command::Dev(args) => dev::run(&args, out).await,
+        Command::Status(args) => look::status::run(&args, out).await,
+        Command::Dashboard(args) => dashboard::run(&args, out).await,
+        Command::Call(args) => call::run(&args, out).await,
+        Command::Move(args) => change::relocate::run(&args, out).await,
+        Command::Module(command) => match command {
+            ModuleCommand::List(args) => look::modules::run(&args, out).await,
+            ModuleCommand::Hosts(args) => look::hosts::run(&args, out).await,
+            ModuleCommand::Describe(args) => look::why::run(&args, out).await,
+            ModuleCommand::Tree(args) => look::tree::run(&args, out).await,
+            ModuleCommand::Graph(args) => look::graph::run(&args, out).await,
+            ModuleCommand::Top(args) => look::top::run(&args, out).await,
+            ModuleCommand::Scale(args) => change::rule::scale(&args, out).await,
+            ModuleCommand::Pin(args) => change::rule::pin(&args, out).await,
+            ModuleCommand::Unpin(args) => change::rule::unpin(&args, out).await,
+            ModuleCommand::Split(args) => change::split::run(&args, out).await,
+            ModuleCommand::Adopt(args) => change::adopt::module(&args, out).await,
+        },
+        Command::Node(command) => match command {
+            NodeCommand::List(args) => look::nodes::run(&args, out).await,
+            NodeCommand::Cordon(args) => change::node::cordon(&args, true, out).await,
+            NodeCommand::Uncordon(args) => change::node::cordon(&args, false, out).await,
+            NodeCommand::Drain(args) => change::drain::run(&args, out).await,
+            NodeCommand::Remove(args) => change::node::remove(&args, out).await,
+        },
+        Command::Placement(command) => match command {
+            PlacementCommand::Plan(args) => change::document::plan(&args, out).await,
+            PlacementCommand::Apply(args) => change::document::apply(&args, out).await,
+            PlacementCommand::History(args) => look::history::run(&args, out).await,
+            PlacementCommand::Show(args) => look::history::show(&args, out).await,
+            PlacementCommand::Rollback(args) => change::document::rollback(&args, out).await,
+        },
+        Command::Delivery(command) => deliveries::run(&command, out).await,
+        Command::Entity(command) => entities::run(&command, out).await,
+        Command::Cluster(command) => match command {
+            ClusterCommand::Log(args) => look::events::run(&args, out).await,
+            ClusterCommand::Audit(args) => look::audit::run(&args, out).await,
+            ClusterCommand::Voters(args) => change::voters::run(&args, out).await,
+            ClusterCommand::CheckCompat(args) => compat::run(&args, out).await,
+            ClusterCommand::AdoptStore(args) => change::adopt::store(&args, out).await,
+        },
+        Command::Ca(command) => ca::run(&command, out).await,
+        Command::Keyring(command) => keyring::run(&command, out).await,
+        Command::Token(command) => token::run(&command, out).await,
+        Command::Context(command) => context::run(&command, out).await,
+        Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "outpost", &mut script);
             out.print(&String::from_utf8_lossy(&script)).await
@@ -151,7 +164,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
 
 fn code(ran: Result<(), CliError>) -> u8 {
     let Err(error) = ran else { return exit::OK };
-    // A closed stdout is not a failure (`outpost modules | head -1`), and neither is the result of `plan`.
+    // A closed stdout is not a failure (`outpost module list | head -1`), and neither is the result of `placement plan`.
     if !matches!(error, CliError::StdoutClosed | CliError::WouldChange) {
         let _ = writeln!(io::stderr(), "error: {error}");
     }

@@ -115,7 +115,7 @@ fn quoted(names: &[String], between: &str) -> String {
 
 /// Returns the companion that delivers the events of a module with its own tables.
 pub(crate) fn companion(program: &DescribeResponse, module: &str) -> Option<String> {
-    program.modules.iter().find(|it| it.name == module && !it.courier.is_empty()).map(|it| it.courier.clone())
+    program.modules.iter().find(|it| it.name == module && !it.dispatcher.is_empty()).map(|it| it.dispatcher.clone())
 }
 
 /// Returns the path of `SERVICE/METHOD`. The package may be left out if the program has exactly one such service.

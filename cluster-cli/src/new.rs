@@ -47,18 +47,18 @@ enum Source {
 
 pub(crate) async fn run(args: &NewArgs, out: &mut Output) -> Result<(), CliError> {
     // Clap requires either a folder or `--options-proto`.
-    let Some(folder) = &args.folder else {
+    let Some(dir) = &args.dir else {
         return out.print(outpost_proto::OPTIONS.trim_end()).await;
     };
-    let name = name_of(folder)?;
+    let name = name_of(dir)?;
     let source = Source::find(args.checkout.as_deref())?;
-    if folder.symlink_metadata().is_ok() {
-        return Err(BadProject::Exists(folder.clone()).into());
+    if dir.symlink_metadata().is_ok() {
+        return Err(BadProject::Exists(dir.clone()).into());
     }
-    write(folder, name, &source).map_err(|error| BadProject::Write { path: folder.clone(), error })?;
-    let folder = folder.display();
+    write(dir, name, &source).map_err(|error| BadProject::Write { path: dir.clone(), error })?;
+    let dir = dir.display();
     out.print(&format!(
-        "created {name} in {folder}. The first build takes some minutes:\n\n  cd {folder}\n  \
+        "created {name} in {dir}. The first build takes some minutes:\n\n  cd {dir}\n  \
          cargo run              # one process, at http://localhost:7000\n  \
          cargo test             # three nodes in one test\n  \
          outpost dev --watch    # three processes, which take each edit one by one"
@@ -67,9 +67,9 @@ pub(crate) async fn run(args: &NewArgs, out: &mut Output) -> Result<(), CliError
 }
 
 /// Returns the name of the program. It must suit cargo, an image and Kubernetes.
-fn name_of(folder: &Path) -> Result<&str, BadProject> {
-    let bad = || BadProject::Name(folder.file_name().unwrap_or(folder.as_os_str()).display().to_string());
-    let name = folder.file_name().and_then(|name| name.to_str()).ok_or_else(bad)?;
+fn name_of(dir: &Path) -> Result<&str, BadProject> {
+    let bad = || BadProject::Name(dir.file_name().unwrap_or(dir.as_os_str()).display().to_string());
+    let name = dir.file_name().and_then(|name| name.to_str()).ok_or_else(bad)?;
     let has_good_signs = name.chars().all(|sign| matches!(sign, 'a'..='z' | '0'..='9' | '-'));
     let has_good_ends = name.starts_with(|sign: char| sign.is_ascii_lowercase()) && !name.ends_with('-');
     if !has_good_signs || !has_good_ends || name.len() > 40 {
@@ -83,9 +83,9 @@ fn name_of(folder: &Path) -> Result<&str, BadProject> {
 }
 
 /// Writes the project whole, or not at all.
-fn write(folder: &Path, name: &str, source: &Source) -> io::Result<()> {
-    let folder = std::path::absolute(folder)?;
-    let parent = folder.parent().unwrap_or(&folder);
+fn write(dir: &Path, name: &str, source: &Source) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let parent = dir.parent().unwrap_or(&dir);
     fs::create_dir_all(parent)?;
     let aside = tempfile::tempdir_in(parent)?;
     let project = aside.path().join(name);
@@ -94,7 +94,7 @@ fn write(folder: &Path, name: &str, source: &Source) -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(&project))?;
         fs::write(path, fill(text, name, source))?;
     }
-    fs::rename(project, folder)
+    fs::rename(project, dir)
 }
 
 /// Replaces each `{{word}}` of a file.
@@ -102,8 +102,8 @@ fn fill(text: &str, name: &str, source: &Source) -> String {
     let mut text = text.replace("{{name}}", name);
     text = text.replace("{{version}}", env!("CARGO_PKG_VERSION"));
     text = text.replace("{{rust}}", env!("CARGO_PKG_RUST_VERSION"));
-    for folder in CRATES {
-        text = text.replace(&["{{source ", folder, "}}"].concat(), &source.dependency(folder));
+    for dir in CRATES {
+        text = text.replace(&["{{source ", dir, "}}"].concat(), &source.dependency(dir));
     }
     match source {
         Source::Registry => text.replace("{{context}}", "").replace("{{checkout}}", ""),
@@ -117,7 +117,7 @@ impl Source {
     fn find(checkout: Option<&Path>) -> Result<Self, BadProject> {
         let own = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root = checkout.or(own.parent()).unwrap_or(own);
-        let is_checkout = CRATES.iter().all(|folder| root.join(folder).join("Cargo.toml").is_file());
+        let is_checkout = CRATES.iter().all(|dir| root.join(dir).join("Cargo.toml").is_file());
         let path = fs::canonicalize(root).ok().and_then(|root| root.into_os_string().into_string().ok());
         match path.filter(|_| is_checkout) {
             Some(path) => Ok(Self::Checkout(path)),
@@ -127,9 +127,9 @@ impl Source {
     }
 
     /// Returns a dependency as Cargo.toml writes it. TOML accepts all of JSON's escapes.
-    fn dependency(&self, folder: &str) -> String {
+    fn dependency(&self, dir: &str) -> String {
         match self {
-            Self::Checkout(root) => format!("{{ path = {} }}", json!(format!("{root}/{folder}"))),
+            Self::Checkout(root) => format!("{{ path = {} }}", json!(format!("{root}/{dir}"))),
             Self::Registry => json!(env!("CARGO_PKG_VERSION")).to_string(),
         }
     }

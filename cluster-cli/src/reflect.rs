@@ -21,7 +21,7 @@ use crate::{
     address::Address,
     connect::{self, REQUEST_LIMIT, not_grpc},
     error::CliError,
-    status::Answer,
+    status::ServerError,
 };
 
 /// The versions of the protocol, newest first. Their messages are identical on the wire.
@@ -75,11 +75,11 @@ impl Reflection {
             }
             Ok(_) => Err(this.wrong("it was asked for its services and answered something else")),
             Err(Fault::Status(status)) if status.code() == Code::Unimplemented => {
-                Err(CliError::NoReflection { address: address.clone(), answer: Answer::new(&status, None) })
+                Err(CliError::NoReflection { address: address.clone(), response: ServerError::new(&status, None) })
             }
             Err(Fault::Status(status)) => match not_grpc(address, from, &status) {
                 Some(unreachable) => Err(unreachable.into()),
-                None => Err(CliError::Answered(Answer::new(&status, None))),
+                None => Err(CliError::Server(ServerError::new(&status, None))),
             },
             Err(Fault::TimedOut) => Err(timed_out()),
         }
@@ -138,7 +138,7 @@ impl Reflection {
             }
             Ok(_) => Err(self.wrong(format!("it was asked for the file of `{name}` and answered something else"))),
             Err(Fault::Status(status)) => {
-                Err(self.wrong(format!("it has no file of `{name}` ({})", Answer::new(&status, None))))
+                Err(self.wrong(format!("it has no file of `{name}` ({})", ServerError::new(&status, None))))
             }
             Err(Fault::TimedOut) => Err(timed_out()),
         }

@@ -12,13 +12,13 @@ use crate::metadata::worth_showing;
 
 /// An error from a server: the status on one line, followed by one line for each metadata entry and each detail.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct ServerError {
     code: Code,
     message: String,
     notes: Vec<String>,
 }
 
-impl Answer {
+impl ServerError {
     /// Formats a status. `types` has the message types of details that are not in google.rpc.
     pub(crate) fn new(status: &Status, types: Option<&DescriptorPool>) -> Self {
         let mut notes: Vec<String> =
@@ -41,7 +41,7 @@ impl Answer {
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(name(self.code))?;
         if !self.message.is_empty() {
@@ -122,7 +122,7 @@ mod tests {
         status.metadata_mut().insert("x-request-id", "42".parse().unwrap());
         status.metadata_mut().insert("content-type", "application/grpc".parse().unwrap());
         assert_eq!(
-            Answer::new(&status, None).to_string(),
+            ServerError::new(&status, None).to_string(),
             "INVALID_ARGUMENT: bad review\n  x-request-id: 42\n  google.rpc.BadRequest: \
              {\"fieldViolations\":[{\"field\":\"review.rating\",\"description\":\"must be 1 to 5\"}]}"
         );
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn control_characters_in_a_message_are_escaped() {
-        let answer = Answer::new(&Status::not_found("no \u{1b}[31mred\u{7} thing"), None);
-        assert_eq!(answer.to_string(), "NOT_FOUND: no \\u{1b}[31mred\\u{7} thing");
+        let response = ServerError::new(&Status::not_found("no \u{1b}[31mred\u{7} thing"), None);
+        assert_eq!(response.to_string(), "NOT_FOUND: no \\u{1b}[31mred\\u{7} thing");
     }
 }

@@ -1,4 +1,4 @@
-//! Formats pieces of text that several verbs print.
+//! Formats pieces of text that several commands print.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -18,7 +18,7 @@ pub(crate) fn dash(text: &str) -> String {
 }
 
 /// Lists the nodes whose part an answer lacks.
-pub(crate) fn unanswered(problems: &[String]) -> String {
+pub(crate) fn no_response(problems: &[String]) -> String {
     problems.iter().map(|problem| format!("without {problem}\n")).collect()
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::{
     args::{
         common::DataOutput,
-        trust::{TokenGenerateArgs, TokenVerb},
+        token::{TokenCommand, TokenGenerateArgs},
     },
     error::CliError,
     files,
@@ -32,8 +32,8 @@ pub(crate) fn read(path: &Path) -> Result<Token, CliError> {
         .map_err(|error| CliError::Refusal(format!("{}: {error}", path.display())))
 }
 
-pub(crate) async fn run(verb: &TokenVerb, out: &mut Output) -> Result<(), CliError> {
-    let TokenVerb::Generate(TokenGenerateArgs { out: file, good_for, output }) = verb;
+pub(crate) async fn run(command: &TokenCommand, out: &mut Output) -> Result<(), CliError> {
+    let TokenCommand::Generate(TokenGenerateArgs { out: file, good_for, output }) = command;
     let until = good_for.map(until).transpose()?;
     let token = Token::new(rand::random());
     // Nodes get only the hash of the token.

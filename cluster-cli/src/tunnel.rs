@@ -21,7 +21,7 @@ use crate::address::Address;
 /// The time limit for `kubectl`. A plugin of the kubeconfig may have to log in.
 const LIMIT: Duration = Duration::from_secs(30);
 /// The most bytes that are read of `kubectl`'s output.
-const MOST_SAID: u64 = 4 << 10;
+const MAX_OUTPUT: u64 = 4 << 10;
 
 /// The place of the nodes in Kubernetes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl Tunnel {
         let mut child = command.spawn().map_err(|error| NoTunnel::NotThere { place: told.clone(), error })?;
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
-        let mut lines = BufReader::new(stdout.expect("it is piped").take(MOST_SAID)).lines();
+        let mut lines = BufReader::new(stdout.expect("it is piped").take(MAX_OUTPUT)).lines();
         let Ok(line) = timeout(LIMIT, lines.next_line()).await else {
             return Err(NoTunnel::TooSlow { place: told });
         };
@@ -115,7 +115,7 @@ impl Tunnel {
 
 async fn ended(place: String, mut child: Child, stderr: ChildStderr) -> NoTunnel {
     let mut said = String::new();
-    let _ = timeout(LIMIT, stderr.take(MOST_SAID).read_to_string(&mut said)).await;
+    let _ = timeout(LIMIT, stderr.take(MAX_OUTPUT).read_to_string(&mut said)).await;
     match child.wait().await {
         Ok(status) => NoTunnel::Ended { place, status, said: said.trim().to_owned() },
         Err(error) => NoTunnel::NotThere { place, error },

@@ -9,7 +9,7 @@ pub(crate) mod drain;
 pub(crate) mod follow;
 pub(crate) mod movement;
 
-use outpost_proto::admin::v1::{Cluster, ClusterModule, Movement};
+use outpost_proto::admin::v1::{Cluster, ClusterModule, MoveStatus};
 use outpost_proto::external::TARGET;
 
 use self::{drain::rest, movement::phase};
@@ -133,16 +133,18 @@ impl Wait {
     }
 
     /// Returns the move that the wait is about, while it is under way.
-    fn movement<'a>(&self, cluster: &'a Cluster) -> Option<&'a Movement> {
+    fn movement<'a>(&self, cluster: &'a Cluster) -> Option<&'a MoveStatus> {
         let Goal::Moved { module, id, .. } = &self.goal else { return None };
         let module = cluster.module(module)?;
-        module.movement.as_ref().filter(|movement| movement.id == *id)
+        module.active_move.as_ref().filter(|movement| movement.id == *id)
     }
 
     /// Returns a detailed description for a wait that timed out, if there is more to say than the last state.
     fn in_full(&self, cluster: &Cluster) -> Option<String> {
         match &self.goal {
-            Goal::Serves { module } => cluster.module(module)?.troubles.first().map(|trouble| printable(trouble)),
+            Goal::Serves { module } => {
+                cluster.module(module)?.runtime_problems.first().map(|trouble| printable(trouble))
+            }
             Goal::Drained { node } => Some(rest(cluster, node).in_full(node)),
             Goal::Moved { module, .. } => {
                 let movement = self.movement(cluster).filter(|movement| !movement.waits_for.is_empty())?;
@@ -213,7 +215,7 @@ fn miss(cluster: &Cluster, target: &WantedHosts) -> Option<String> {
 
 fn voters(cluster: &Cluster, count: u32) -> Progress {
     let voting = cluster.voters.len();
-    if cluster.voters_set != count {
+    if cluster.desired_voters != count {
         return Progress::Going("not set yet".to_owned());
     }
     if count == 0 || usize::try_from(count) == Ok(voting) {
@@ -231,7 +233,7 @@ fn voters(cluster: &Cluster, count: u32) -> Progress {
 
 /// Returns whether the calls of a module are about to leave the program, or to return.
 pub(crate) fn is_switching(module: &ClusterModule) -> bool {
-    module.moving_to == TARGET && module.movement.is_none() || module.kind == TARGET && !module.moving_to.is_empty()
+    module.moving_to == TARGET && module.active_move.is_none() || module.kind == TARGET && !module.moving_to.is_empty()
 }
 
 /// Lists the hosts of a module: `node-1, node-2`.
@@ -358,7 +360,7 @@ mod tests {
         };
         let wait = wait(0, Goal::Voters { count: 3 });
         assert_eq!(wait.on_cluster(&cluster), Progress::Going("not set yet".to_owned()));
-        cluster.voters_set = 3;
+        cluster.desired_voters = 3;
         assert!(matches!(wait.on_cluster(&cluster), Progress::Failed(text) if text.contains("only 2 of the nodes")));
         cluster.nodes[2].persistent = true;
         assert_eq!(wait.on_cluster(&cluster), Progress::Going("1 of 3 vote".to_owned()));

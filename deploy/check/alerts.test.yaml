@@ -26,8 +26,8 @@ tests:
       - {series: 'outpost_cluster_moves{namespace="a",job="shop",instance="a",phase="sealed"}', values: 0 1 0x58}
       - {series: 'outpost_certificate_expiry_timestamp_seconds{namespace="a",job="shop",instance="a",certificate="node"}', values: 86400x60}
       - {series: 'outpost_certificate_renewal_timestamp_seconds{namespace="a",job="shop",instance="a",certificate="node"}', values: 0x60}
-      - {series: 'outpost_trust_files_unusable{namespace="a",job="shop",instance="a"}', values: 0x60}
-      - {series: 'outpost_gossip_dropped_datagrams_total{namespace="a",job="shop",instance="a",reason="not_authentic"}', values: 5x60}
+      - {series: 'outpost_trust_invalid_files{namespace="a",job="shop",instance="a"}', values: 0x60}
+      - {series: 'outpost_gossip_dropped_datagrams_total{namespace="a",job="shop",instance="a",reason="auth_failed"}', values: 5x60}
       - {series: 'outpost_gossip_dropped_datagrams_total{namespace="a",job="shop",instance="a",reason="replayed"}', values: 0+100x60}
     alert_rule_test:
       - {eval_time: 25m, alertname: OutpostModuleUnplaced}
@@ -75,8 +75,8 @@ tests:
       - {series: 'outpost_cluster_moves{namespace="a",job="shop",instance="a",phase="sealed"}', values: 1x60}
       - {series: 'outpost_certificate_expiry_timestamp_seconds{namespace="a",job="shop",instance="a",certificate="node"}', values: 9000x60}
       - {series: 'outpost_certificate_renewal_timestamp_seconds{namespace="a",job="shop",instance="a",certificate="node"}', values: -3e3x60}
-      - {series: 'outpost_trust_files_unusable{namespace="a",job="shop",instance="a"}', values: 1x60}
-      - {series: 'outpost_gossip_dropped_datagrams_total{namespace="a",job="shop",instance="a",reason="not_authentic"}', values: 0+30x60}
+      - {series: 'outpost_trust_invalid_files{namespace="a",job="shop",instance="a"}', values: 1x60}
+      - {series: 'outpost_gossip_dropped_datagrams_total{namespace="a",job="shop",instance="a",reason="auth_failed"}', values: 0+30x60}
     alert_rule_test:
       - eval_time: 25m
         alertname: OutpostModuleUnplaced
@@ -84,7 +84,7 @@ tests:
           - exp_labels: {namespace: a, job: shop, severity: critical}
             exp_annotations:
               summary: "2 modules are nowhere: no node may host them, or none is left"
-              description: Calls of them wait, and then fail. `outpost status` names them, `outpost why MODULE` says why.
+              description: Calls of them wait, and then fail. `outpost status` names them, `outpost module describe MODULE` says why.
       - eval_time: 25m
         alertname: OutpostModuleDegraded
         exp_alerts:
@@ -93,7 +93,7 @@ tests:
               summary: 1 modules lack hosts
               description: >-
                 A module that one node hosts at a time is not served at all: its node is dead, and no other takes it. One with
-                several hosts has fewer than it should. `outpost status` names them, `outpost why MODULE` says why.
+                several hosts has fewer than it should. `outpost status` names them, `outpost module describe MODULE` says why.
       - {eval_time: 9m, alertname: OutpostNotJoined}
       - eval_time: 25m
         alertname: OutpostNotJoined
@@ -127,7 +127,7 @@ tests:
           - exp_labels: {namespace: a, job: shop, severity: warning}
             exp_annotations:
               summary: 1 voters can't be reached
-              description: One more may cost the quorum. `outpost voters` names them.
+              description: One more may cost the quorum. `outpost cluster voters` names them.
       - eval_time: 25m
         alertname: OutpostModuleFailed
         exp_alerts:
@@ -148,21 +148,21 @@ tests:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: call, target: mail, severity: critical}
             exp_annotations:
               summary: module cart has dead letters of kind call
-              description: They wait for an operator. `outpost deliveries MODULE --dead` has the errors.
+              description: They wait for an operator. `outpost delivery list MODULE --dead-letters` has the errors.
       - eval_time: 25m
         alertname: OutpostDeliveriesLate
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, kind: reminder, severity: critical}
             exp_annotations:
               summary: module cart has late deliveries of kind reminder
-              description: The receiver fails, is missing or is too slow. `outpost deliveries` has the last error.
+              description: The receiver fails, is missing or is too slow. `outpost delivery list` has the last error.
       - eval_time: 25m
         alertname: OutpostJobFailing
         exp_alerts:
           - exp_labels: {namespace: a, job: shop, module: cart, target: nightly, severity: warning}
             exp_annotations:
               summary: job nightly of module cart is failing
-              description: This lasts until a run succeeds. `outpost deliveries MODULE` has the last error.
+              description: This lasts until a run succeeds. `outpost delivery list MODULE` has the last error.
       - eval_time: 25m
         alertname: OutpostModuleErrors
         exp_alerts:
@@ -212,7 +212,7 @@ tests:
           - exp_labels: {namespace: a, job: shop, instance: a, severity: warning}
             exp_annotations:
               summary: a gets gossip that nobody with a key of the cluster has sealed
-              description: A node has other keys (`outpost nodes -o wide` shows whose), or somebody tries.
+              description: A node has other keys (`outpost node list -o wide` shows whose), or somebody tries.
 
   - name: two clusters of one name in two namespaces do not hide each other
     interval: 30s

@@ -130,7 +130,7 @@ def check_node(manifest):
     startup = container["startupProbe"]
     expect(startup["periodSeconds"] * startup["failureThreshold"] >= 120, "the startup probe gives less than 2 minutes")
 
-    plain = variables.get("OUTPOST_CLUSTER__PLAINTEXT_BEYOND_LOOPBACK") == "true"
+    plain = variables.get("OUTPOST_CLUSTER__ALLOW_PLAINTEXT") == "true"
     admin = variables["OUTPOST_ADMIN__LISTEN"]
     expect(plain != ("OUTPOST_TRUST__CERTIFICATE" in variables), "certificates and plain text go together")
     if plain:
@@ -148,13 +148,13 @@ def check_node(manifest):
 def check_callers(variables):
     """What clients show, and what it is checked with, go together."""
     tls = {key.removeprefix("OUTPOST_INGRESS__TLS__") for key in variables if key.startswith("OUTPOST_INGRESS__TLS__")}
-    plain = variables.get("OUTPOST_INGRESS__PLAINTEXT_BEYOND_LOOPBACK") == "true"
+    plain = variables.get("OUTPOST_INGRESS__ALLOW_PLAINTEXT") == "true"
     expect(plain != ({"CERTIFICATE", "KEY"} <= tls) and not (plain and tls), "TLS for clients is half there")
-    expect("CLIENT_AUTHORITIES" in tls or "CLIENT_CERTIFICATES" not in tls, "certificates are required, and none is believed")
-    start = "OUTPOST_CALLERS__TOKENS__"
+    expect("CLIENT_CA" in tls or "CLIENT_CERTIFICATES" not in tls, "certificates are required, and none is believed")
+    start = "OUTPOST_AUTH__JWT__"
     tokens = {key.removeprefix(start): value for key, value in variables.items() if key.startswith(start)}
     needed = {"KEYS", "ISSUER", "AUDIENCES"}
-    expect(not tokens or needed <= tokens.keys(), f"of callers.tokens, {sorted(needed - tokens.keys())} are missing")
+    expect(not tokens or needed <= tokens.keys(), f"of auth.jwt, {sorted(needed - tokens.keys())} are missing")
     for key in tokens.keys() & {"AUDIENCES", "ALGORITHMS"}:
         read = json.loads(tokens[key])
         expect(isinstance(read, list) and read, f"{start}{key} is no list of some")
@@ -355,8 +355,8 @@ def changes(helm, chart):
     same("scaling down below the voters", "--set", "replicas=4", "--is-upgrade", but={("StatefulSet", name), job})
     same("another placement", "--set", "placement.document.module.cart.pin.node=shop-2", but={("ConfigMap", f"{name}-placement")})
     same("another operator", "--set", "operators.bob.scope=read", but={("ConfigMap", f"{name}-operators")})
-    same("another policy", "--set", "callers.policy.orders.clients={anyone}", but={("ConfigMap", f"{name}-callers")})
-    same("a policy for one more module", "--set", "callers.policy.cart.clients={token}", but={("ConfigMap", f"{name}-callers")})
+    same("another policy", "--set", "auth.policy.orders.clients={anyone}", but={("ConfigMap", f"{name}-auth")})
+    same("a policy for one more module", "--set", "auth.policy.cart.clients={token}", but={("ConfigMap", f"{name}-auth")})
     same("other bounds of the autoscaler", "--set", "stateless.autoscaling.maxReplicas=9", but={("HorizontalPodAutoscaler", f"{name}-stateless")})
     same("who may ask for metrics", "--set", "networkPolicy.metricsFrom[0].podSelector.matchLabels.app=prometheus", but={("NetworkPolicy", name)})
     same("how often they are asked for", "--set", "metrics.serviceMonitor.interval=60s", but={("ServiceMonitor", name)})
@@ -369,11 +369,11 @@ def changes(helm, chart):
     expect(pods(after) == pods(other), "changed settings restart pods, although rollOnSettingsChange is false")
 
     # What nodes read only when they start.
-    for change in ("callers.mode=audit", "callers.tokens.issuer=https://other.example.org", "ingress.tls.clientAuthorities.required=true"):
+    for change in ("auth.mode=audit", "auth.jwt.issuer=https://other.example.org", "ingress.tls.clientCA.required=true"):
         expect(pods(rendered(helm, chart, *base, "--set", change)) != pods(before), f"{change} restarts no pod")
     # The default is not said, so that a program of before there was such a setting starts.
     plain = rendered(helm, chart, "-f", str(ci / "secret-values.yaml"))["StatefulSet", "shop"]
-    said = [key for key in environment(pod_of(plain)["spec"]["containers"][0]) if "CALLERS" in key or "CLIENT" in key]
+    said = [key for key in environment(pod_of(plain)["spec"]["containers"][0]) if "AUTH__" in key or "CLIENT" in key]
     expect(not said, f"{said} are set, and nobody asked for that")
 
     # The sleep of Kubernetes 1.30, on which no older one may be asked to.
@@ -386,14 +386,14 @@ def changes(helm, chart):
     # Whole numbers stay whole numbers on their way into TOML.
     text = before["ConfigMap", f"{name}-settings"]["data"]["outpost.toml"]
     expect("modules.cart.max_carts = 5000000\n" in text, "a whole number is none in outpost.toml")
-    expect("cluster.gossip_phi = 12.5\n" in text, "a fraction is none in outpost.toml")
+    expect("cluster.phi_threshold = 12.5\n" in text, "a fraction is none in outpost.toml")
     try:
         import tomllib
     except ImportError:
         return "20 changes (no tomllib before Python 3.11: outpost.toml and policy.toml are not parsed)"
     values = yaml.safe_load((ci / "csi-values.yaml").read_text())
-    policy = before["ConfigMap", f"{name}-callers"]["data"]["policy.toml"]
-    for file, text, wanted in (("outpost.toml", text, values["settings"]), ("policy.toml", policy, values["callers"]["policy"])):
+    policy = before["ConfigMap", f"{name}-auth"]["data"]["policy.toml"]
+    for file, text, wanted in (("outpost.toml", text, values["settings"]), ("policy.toml", policy, values["auth"]["policy"])):
         read = tomllib.loads(text)
         expect(read == wanted, f"{file} says {read}, and the values {wanted}")
     return "20 changes"

@@ -228,7 +228,7 @@ spec:
               value: '["shop-0","shop-1","shop-2"]'
             - name: OUTPOST_INGRESS__LISTEN
               value: "0.0.0.0:7000"
-            - name: OUTPOST_INGRESS__PLAINTEXT_BEYOND_LOOPBACK
+            - name: OUTPOST_INGRESS__ALLOW_PLAINTEXT
               value: "true"
             - name: OUTPOST_ADMIN__LISTEN
               value: "0.0.0.0:7001"
@@ -238,7 +238,7 @@ spec:
               value: /etc/outpost/trust/$(POD_NAME).pem
             - name: OUTPOST_TRUST__KEY
               value: /etc/outpost/trust/$(POD_NAME).key
-            - name: OUTPOST_TRUST__AUTHORITIES
+            - name: OUTPOST_TRUST__CA
               value: /etc/outpost/trust/ca.pem
             - name: OUTPOST_TRUST__GOSSIP_KEYS
               value: /etc/outpost/gossip/gossip.keys

@@ -122,7 +122,7 @@ impl HttpRule {
         self.read_body(input, body, &mut Reader::new(schema, options, out))?;
 
         // An unknown value in a URL is an error, whatever the options say.
-        let mut reader = Reader::new(schema, ReadOptions { unknown: UnknownNames::Refuse, ..options }, out);
+        let mut reader = Reader::new(schema, ReadOptions { unknown: UnknownNames::Reject, ..options }, out);
         let mut claims = Claims::default();
         let mut variables = Vec::new();
         let values = self.template.matches(url.path()).unwrap_or_default();

@@ -16,7 +16,7 @@ use crate::{
 ///
 /// let pool = prost_reflect::DescriptorPool::global();
 /// let mapping = Mapping::new(&pool.get_message_by_name("google.protobuf.Duration").unwrap());
-/// let bytes = mapping.read(br#""1.5s""#, UnknownNames::Refuse).unwrap();
+/// let bytes = mapping.read(br#""1.5s""#, UnknownNames::Reject).unwrap();
 /// assert_eq!(mapping.write(&bytes, WriteOptions::default()).unwrap().json, r#""1.500s""#);
 /// ```
 #[derive(Debug)]

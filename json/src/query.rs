@@ -49,7 +49,7 @@ impl<'s, 'n> Target<'s, 'n> {
             let (step, after) = rest.split_at(rest.find(['.', '[']).unwrap_or(rest.len()));
             let Some(field) = message.find(step).map(|index| &message.fields[index]) else {
                 // Google's clients add parameters of their own, such as `$alt`.
-                let is_ignored = path.is_empty() && (unknown != UnknownNames::Refuse || step.starts_with('$'));
+                let is_ignored = path.is_empty() && (unknown != UnknownNames::Reject || step.starts_with('$'));
                 let missing = format!("`{}` has no field `{step:.40}`", message.name);
                 // A filter such as `pages>3` begins with a field too.
                 let start = step.split(|sign: char| !sign.is_alphanumeric() && !matches!(sign, '_' | '-')).next();

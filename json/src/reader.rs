@@ -36,7 +36,7 @@ pub enum UnknownNames {
     #[default]
     IgnoreFields,
     /// Fail at both.
-    Refuse,
+    Reject,
 }
 
 /// The rules for reading a request.
@@ -45,12 +45,12 @@ pub struct ReadOptions {
     /// The treatment of names that the schema lacks.
     pub unknown: UnknownNames,
     /// The size in bytes at which the output is given up. A short JSON can stand for a long message.
-    pub most: usize,
+    pub max: usize,
 }
 
 impl From<UnknownNames> for ReadOptions {
     fn from(unknown: UnknownNames) -> Self {
-        Self { unknown, most: usize::MAX }
+        Self { unknown, max: usize::MAX }
     }
 }
 
@@ -177,14 +177,14 @@ impl<'s> Reader<'s> {
     }
 
     fn has_room<E: Error>(&self) -> Result<(), E> {
-        if self.out.len() > self.options.most { Err(E::custom("the message is too large")) } else { Ok(()) }
+        if self.out.len() > self.options.max { Err(E::custom("the message is too large")) } else { Ok(()) }
     }
 
     /// Skips the value of a name that is no field of the message.
     fn skip<'de, A: MapAccess<'de>>(&self, message: &Message, name: &str, map: &mut A) -> Result<(), A::Error> {
         // Go writes an `Any` that holds an `Empty` with `"value": {}`.
         let is_of_any = self.anys > 0 && (name == "@type" || name == "value" && message.fields.is_empty());
-        if self.options.unknown == UnknownNames::Refuse && !is_of_any {
+        if self.options.unknown == UnknownNames::Reject && !is_of_any {
             return Err(Error::custom("there is no such field"));
         }
         map.next_value::<IgnoredAny>().map(drop)

@@ -17,13 +17,13 @@ use crate::{
 
 const PROTOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/proto");
 
-fn descriptors(folder: &std::path::Path, file: &str) -> Vec<u8> {
-    let mut compiler = protox::Compiler::new([folder, PROTOS.as_ref()]).unwrap();
+fn descriptors(dir: &std::path::Path, file: &str) -> Vec<u8> {
+    let mut compiler = protox::Compiler::new([dir, PROTOS.as_ref()]).unwrap();
     compiler.include_imports(true).open_file(file).unwrap().encode_file_descriptor_set()
 }
 
-fn compile(folder: &std::path::Path, file: &str, service: &str) -> Api {
-    let set = descriptors(folder, file);
+fn compile(dir: &std::path::Path, file: &str, service: &str) -> Api {
+    let set = descriptors(dir, file);
     Api::new(&[(service.to_owned(), &*set)].into(), |set| Ok(DescriptorPool::decode(set).unwrap()))
 }
 
@@ -127,7 +127,7 @@ fn unknown_names_are_refused_on_request() {
         {"colors":["RED","NEW"]} => field `colors[1]`: its enum has no value `NEW`
         {"any":{"@type":"library.v1.Book","nmae":{}}} => field `any.nmae`: there is no such field at line 1 column 4"#;
     for (json, fault) in rows(table) {
-        let error = book.read(json.as_bytes(), UnknownNames::Refuse).unwrap_err().to_string();
+        let error = book.read(json.as_bytes(), UnknownNames::Reject).unwrap_err().to_string();
         assert!(error.starts_with(fault), "{json}: {error}");
         assert!(book.read(json.as_bytes(), UnknownNames::Ignore).is_ok(), "{json}");
     }
@@ -136,7 +136,7 @@ fn unknown_names_are_refused_on_request() {
 #[test]
 fn defaults_are_written_on_request() {
     let field = Mapping::new(&DescriptorPool::global().get_message_by_name("google.protobuf.Field").unwrap());
-    let bytes = field.read(br#"{"number":0,"name":"n"}"#, UnknownNames::Refuse).unwrap();
+    let bytes = field.read(br#"{"number":0,"name":"n"}"#, UnknownNames::Reject).unwrap();
     let text = field.write(&bytes, WriteOptions { emit_defaults: true, ..WriteOptions::default() }).unwrap();
     let expected = r#"{"kind":"TYPE_UNKNOWN","cardinality":"CARDINALITY_UNKNOWN","number":0,"name":"n","typeUrl":"",
         "oneofIndex":0,"packed":false,"options":[],"jsonName":"","defaultValue":""}"#;
@@ -192,7 +192,7 @@ fn a_mask_whose_path_would_change_is_refused() {
 
 #[test]
 fn a_message_that_grows_too_large_is_given_up_early() {
-    let options = ReadOptions { unknown: UnknownNames::default(), most: 100 };
+    let options = ReadOptions { unknown: UnknownNames::default(), max: 100 };
     for field in ["values", "ratings"] {
         let mut out = Vec::new();
         let json = format!(r#"{{"{field}":[{}0]}}"#, "0,".repeat(1000));
@@ -267,7 +267,7 @@ fn a_parameter_that_names_a_field_is_used_or_refused() {
     let strict = r#"
         GET /v1/books/7?x=1 => Get parameter `x`: `library.v1.Book` has no field `x`
         GET /v1/books/7?$alt=json => Get {"int64":"7"}"#;
-    check_rules(UnknownNames::Refuse, strict);
+    check_rules(UnknownNames::Reject, strict);
 }
 
 #[test]
@@ -319,7 +319,7 @@ fn openapi_has_the_comments_and_only_unary_operations() {
 
 #[test]
 fn a_wrong_rule_is_reported_and_the_others_stay() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let rules = ["/a/{x}", "/a/*", "/b/{y}", "c"].into_iter().zip(0..);
     let methods: String = rules
         .map(|(path, n)| format!("rpc M{n}(R) returns (R) {{ option (google.api.http).get = '{path}'; }}"))
@@ -327,8 +327,8 @@ fn a_wrong_rule_is_reported_and_the_others_stay() {
     let file = format!(
         "syntax = 'proto3'; import 'google/api/annotations.proto'; message R {{ string x = 1; }} service S {{ {methods} }}"
     );
-    std::fs::write(folder.path().join("s.proto"), file).unwrap();
-    let api = compile(folder.path(), "s.proto", "S");
+    std::fs::write(dir.path().join("s.proto"), file).unwrap();
+    let api = compile(dir.path(), "s.proto", "S");
     let problems: Vec<_> = api.problems.iter().map(|problem| problem.split_once(": ").unwrap().1).collect();
     assert_eq!(
         problems,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! the factories' types ─┐
-//! callers.policy ───────┼─▶ violations ─▶ baseline: excuses the known ones ─▶ findings
+//! auth.policy ──────────┼─▶ violations ─▶ baseline: excuses the known ones ─▶ findings
 //! architecture.toml ────┘
 //! ```
 
@@ -27,9 +27,9 @@ pub(crate) use baseline::{Day, excuses};
 pub(crate) struct Structure {
     /// The modules that each module declares as dependencies.
     pub(crate) calls: BTreeMap<ModuleName, BTreeSet<ModuleName>>,
-    /// The dependencies for which `callers.policy` refuses each call.
+    /// The dependencies for which `auth.policy` refuses each call.
     pub(crate) refused: BTreeSet<(ModuleName, ModuleName)>,
-    /// Each publisher whose events `callers.policy` keeps from a subscriber, with that module and its method.
+    /// Each publisher whose events `auth.policy` keeps from a subscriber, with that module and its method.
     pub(crate) refused_events: Vec<(ModuleName, ModuleName, String)>,
     /// The modules that some client may call.
     pub(crate) open: BTreeSet<ModuleName>,
@@ -111,7 +111,7 @@ impl Rules {
             }
             if self.internal.contains(from) && program.open.contains(from) {
                 let remedy = format!(
-                    "remove `.public()` or `.public_methods(..)` from its registration, or set `clients = []` under [{from}] in callers.policy"
+                    "remove `.public()` or `.public_methods(..)` from its registration, or set `clients = []` under [{from}] in auth.policy"
                 );
                 found.push(Finding::new(
                     "internal",
@@ -143,13 +143,13 @@ impl Rules {
                     );
                 }
                 if program.refused.contains(&(from.clone(), to.clone())) {
-                    let problem = format!("callers.policy lets {from} call no method of {to}");
+                    let problem = format!("auth.policy lets {from} call no method of {to}");
                     add("policy", problem, format!("add \"{from}\" to `modules` under [{to}] in that file"));
                 }
             }
         }
         for (from, to, method) in &program.refused_events {
-            let problem = format!("callers.policy keeps the events of {from} from {method}");
+            let problem = format!("auth.policy keeps the events of {from} from {method}");
             let remedy = format!("add \"{from}\" to `modules` under [{to}] in that file");
             found.push(Finding::new("policy", format!("{from} -> {to}"), problem, remedy));
         }
@@ -159,14 +159,14 @@ impl Rules {
 
 fn too_many(
     rule: &'static str,
-    most: Option<usize>,
+    max: Option<usize>,
     module: &ModuleName,
     verb: &str,
     others: Vec<&ModuleName>,
 ) -> Option<Finding> {
     let count = others.len();
-    let most = most.filter(|most| others.len() > *most)?;
-    let problem = format!("the module {verb} {count} modules, and {most} are allowed: {}", names(others));
+    let max = max.filter(|max| others.len() > *max)?;
+    let problem = format!("the module {verb} {count} modules, and {max} are allowed: {}", names(others));
     Some(Finding {
         count: Some(count),
         ..Finding::new(rule, module, problem, "remove a dependency, or split the module")

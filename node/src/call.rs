@@ -17,9 +17,9 @@
 //! stream.
 
 pub(crate) mod activity;
-pub(crate) mod answer;
 pub(crate) mod attempt;
 pub(crate) mod balance;
+pub(crate) mod call_response;
 pub(crate) mod channel;
 pub(crate) mod dispatch;
 pub(crate) mod ending;

@@ -23,9 +23,9 @@ use outpost_proto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
-    config::{Configuration, Settings, Sources, default_file},
+    config::{ConfigSources, Configuration, Settings, default_file},
     module::{Program, StartError},
-    node::{Node, app::App, cluster::Failure},
+    node::{Node, app::App, cluster::NodeFailure},
     observe::export::Variables,
 };
 
@@ -47,14 +47,14 @@ mod exit {
     pub(crate) const SIGNAL: u8 = 128;
 }
 
-/// The environment variable of the setting `cluster.epochs_above`.
-const EPOCHS_ABOVE: &str = "OUTPOST_CLUSTER__EPOCHS_ABOVE";
+/// The environment variable of the setting `cluster.epoch_offset`.
+const EPOCH_OFFSET: &str = "OUTPOST_CLUSTER__EPOCH_OFFSET";
 
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    command: Option<Command>,
     #[command(flatten)]
     flags: Flags,
 }
@@ -66,7 +66,7 @@ Examples:
   APP --set log.filter=debug             any setting, by its key
   OUTPOST_INGRESS__LISTEN=[::1]:7000 APP the same by the environment: two underscores are a dot
   APP modules -o mermaid                 a picture of who calls whom
-  APP modules --who-calls cart           the modules that depend on one
+  APP modules --callers-of cart          the modules that depend on one
   APP check                              holds the modules against architecture.toml
   APP openapi > openapi.json             describes the JSON API for clients
   APP config                             every setting in force, and where it was set
@@ -76,7 +76,7 @@ Exit codes: 0 stopped when asked to; 1 failed while running; 2 wrong arguments o
 7 stopped, and could not save all state; 128 + N ended by signal N while starting, or by a second signal N.";
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Command {
     /// Runs all modules in this process (the default).
     Run,
     /// Lists modules, their services and the modules that they call.
@@ -99,11 +99,11 @@ struct ModulesArgs {
     #[arg(long)]
     graph: bool,
     /// Shows only the circles of the graph.
-    #[arg(long, conflicts_with = "who_calls")]
+    #[arg(long, conflicts_with = "callers_of")]
     cycles: bool,
     /// Shows only the ways by which calls may reach this module.
     #[arg(long, value_name = "MODULE")]
-    who_calls: Option<String>,
+    callers_of: Option<String>,
     /// How to print them.
     #[arg(short, long, value_enum, default_value_t)]
     output: ModulesOutput,
@@ -150,7 +150,7 @@ struct Flags {
     default: Vec<(String, String)>,
     /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
     #[arg(long, global = true)]
-    plaintext_beyond_loopback: bool,
+    allow_plaintext: bool,
 }
 
 /// The error for a setting without `=`.
@@ -164,23 +164,23 @@ fn key_value(text: &str) -> Result<(String, String), MissingValue> {
 }
 
 impl Flags {
-    fn sources(self, application: &str) -> Sources {
+    fn sources(self, application: &str) -> ConfigSources {
         let mut flags: Vec<_> = self.set.into_iter().map(|(key, value)| (format!("--set {key}"), key, value)).collect();
-        let plaintext = self.plaintext_beyond_loopback.then(|| "true".to_owned());
+        let plaintext = self.allow_plaintext.then(|| "true".to_owned());
         // Dedicated flags come last, so that they override `--set`.
         let named = [
             ("--listen", "ingress.listen", self.listen),
             ("--admin-listen", "admin.listen", self.admin_listen),
             ("--cluster-listen", "cluster.listen", self.cluster_listen),
             ("--log", "log.filter", self.log),
-            ("--plaintext-beyond-loopback", "ingress.plaintext_beyond_loopback", plaintext),
+            ("--allow-plaintext", "ingress.allow_plaintext", plaintext),
         ];
         for (flag, key, value) in named {
             if let Some(value) = value {
                 flags.push((flag.to_owned(), key.to_owned(), value));
             }
         }
-        Sources {
+        ConfigSources {
             file: self.config.or_else(|| default_file(application)),
             environment: environment(),
             flags,
@@ -202,7 +202,7 @@ fn environment() -> Vec<(String, String)> {
 impl App {
     /// Runs the application's command line. A `main` function needs nothing else.
     ///
-    /// Without a verb, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check`, `openapi` and `config` print and exit. `--help`
+    /// Without a command, it runs the modules until SIGTERM or Ctrl-C. `modules`, `check`, `openapi` and `config` print and exit. `--help`
     /// lists all options.
     #[must_use]
     pub fn main(self) -> ExitCode {
@@ -242,29 +242,29 @@ impl App {
                 return command::run(&self, command, matches, self.load(&flags.sources(name))?);
             }
         }
-        self.run_verb(program, Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+        self.run_builtin(program, Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }
 
-    fn run_verb(self, program: Program, cli: Cli) -> Result<ExitCode, StartError> {
+    fn run_builtin(self, program: Program, cli: Cli) -> Result<ExitCode, StartError> {
         let sources = cli.flags.sources(&self.name);
-        match cli.verb.unwrap_or(Verb::Run) {
-            Verb::Modules(args) => Ok(self.list(&program, &args)),
-            Verb::Check(args) => {
+        match cli.command.unwrap_or(Command::Run) {
+            Command::Modules(args) => Ok(self.list(&program, &args)),
+            Command::Check(args) => {
                 let checked = check::run(&args, &self, &program, &self.load(&sources)?.settings);
                 Ok(checked.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
-            Verb::Openapi => {
+            Command::Openapi => {
                 let printed = openapi::run(&self, &program, &self.load(&sources)?.settings);
                 Ok(printed.unwrap_or_else(|error| usage_error(&self.name, &error)))
             }
-            Verb::Config { output } => {
+            Command::Config { output } => {
                 let loaded = self.load(&sources)?;
                 Ok(print(&match output {
                     ConfigOutput::Toml => with_origins(&loaded),
                     ConfigOutput::Json => json(&loaded.entries),
                 }))
             }
-            Verb::Run => {
+            Command::Run => {
                 let loaded = self.load(&sources)?;
                 self.run(program, loaded)
             }
@@ -273,11 +273,11 @@ impl App {
 
     fn list(&self, program: &Program, args: &ModulesArgs) -> ExitCode {
         let described = crate::node::modules::describe(self, program);
-        let graph = match Graph::new(&described, [].into()).answer(args.cycles, args.who_calls.as_ref()) {
+        let graph = match Graph::new(&described, [].into()).filter(args.cycles, args.callers_of.as_ref()) {
             Ok(graph) => graph,
             Err(error) => return usage_error(&self.name, &error),
         };
-        print(&match (args.output, args.graph || args.cycles || args.who_calls.is_some()) {
+        print(&match (args.output, args.graph || args.cycles || args.callers_of.is_some()) {
             (ModulesOutput::Table, false) => describe::table(&described.modules, &described.cycles),
             (ModulesOutput::Json, false) => {
                 json(&serde_json::json!({"modules": described.modules, "cycles": described.cycles}))
@@ -341,20 +341,20 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
         _ = signals.recv() => {}
         failure = node.failed() => {
             tracing::error!(%failure, "the node has failed, and stops");
-            if let Failure::LogLost { epoch, .. } = failure {
+            if let NodeFailure::LogLost { epoch, .. } = failure {
                 tokio::select! {
                     _ = node.stop() => return Ok(start_anew(epoch)),
                     code = signals.recv() => return Ok(ended_by(code)),
                 }
             }
             let code = ExitCode::from(match failure {
-                Failure::Superseded { .. } | Failure::Copied { .. } => exit::SUPERSEDED,
-                Failure::Moved { .. } | Failure::Gossip(_) | Failure::Log(_) | Failure::LogLost { .. } => exit::CUT_OFF,
-                Failure::Modules => exit::FAILED,
-                Failure::Stuck(_) => exit::STUCK,
+                NodeFailure::Superseded { .. } | NodeFailure::DataDirCopied { .. } => exit::SUPERSEDED,
+                NodeFailure::AddressChanged { .. } | NodeFailure::Gossip(_) | NodeFailure::Log(_) | NodeFailure::LogLost { .. } => exit::CUT_OFF,
+                NodeFailure::Modules => exit::FAILED,
+                NodeFailure::Stuck(_) => exit::STUCK,
             });
             // After other failures, other nodes own the modules, so this node must neither hand them over nor answer calls.
-            if let Failure::Moved { .. } | Failure::Stuck(_) = failure {
+            if let NodeFailure::AddressChanged { .. } | NodeFailure::Stuck(_) = failure {
                 tokio::select! {
                     _ = node.stop() => {}
                     signal = signals.recv() => return Ok(ended_by(signal)),
@@ -378,11 +378,16 @@ async fn run(app: App, program: Program, loaded: Configuration) -> Result<ExitCo
         }
     };
     if stopped.states_lost > 0 {
-        tracing::error!(stopped.states_lost, stopped.calls_cut, stopped.tasks_cut, "stopped, and has lost state");
+        tracing::error!(
+            stopped.states_lost,
+            stopped.calls_cancelled,
+            stopped.tasks_aborted,
+            "stopped, and has lost state"
+        );
         return Ok(ExitCode::from(exit::STATE_LOST));
     }
-    if stopped.calls_cut > 0 || stopped.tasks_cut > 0 {
-        tracing::warn!(stopped.calls_cut, stopped.tasks_cut, "stopped at the deadline (node.stop_timeout)");
+    if stopped.calls_cancelled > 0 || stopped.tasks_aborted > 0 {
+        tracing::warn!(stopped.calls_cancelled, stopped.tasks_aborted, "stopped at the deadline (node.stop_timeout)");
     } else {
         tracing::info!("stopped");
     }
@@ -417,11 +422,11 @@ fn ended_by(signal: SignalKind) -> ExitCode {
 fn start_anew(epoch: u64) -> ExitCode {
     if let Ok(program) = std::env::current_exe() {
         let mut program = std::process::Command::new(program);
-        program.args(std::env::args_os().skip(1)).env(EPOCHS_ABOVE, epoch.to_string());
+        program.args(std::env::args_os().skip(1)).env(EPOCH_OFFSET, epoch.to_string());
         let error = std::os::unix::process::CommandExt::exec(&mut program);
         tracing::error!(%error, "can't start anew");
     }
-    tracing::error!(epoch, "restart this node, with cluster.epochs_above set to this epoch");
+    tracing::error!(epoch, "restart this node, with cluster.epoch_offset set to this epoch");
     ExitCode::from(exit::CUT_OFF)
 }
 

@@ -8,7 +8,7 @@ pub use crate::{
     call::route::{Route, box_stream},
     context::{
         descriptors::ServiceDescriptors,
-        direct_answer::{BoxStream, CallFuture},
+        direct_response::{BoxStream, CallFuture},
     },
     entity::EntityService,
     host::{

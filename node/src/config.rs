@@ -6,7 +6,7 @@
 //! --set, -… ──┘                                               └─▶ modules.NAME: each module's own type
 //! ```
 //!
-//! A module's own type may use [`Secret`], [`Span`] and [`Size`]. The node's settings are no part of the API: `docs/configuration.md`
+//! A module's own type may use [`Secret`], [`HumanDuration`] and [`ByteSize`]. The node's settings are no part of the API: `docs/configuration.md`
 //! lists their keys.
 
 mod check;
@@ -25,14 +25,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use toml::{Table, Value};
 
 pub(crate) use external_and_pool::{ExternalSettings, PoolSettings};
+pub use layers::{ConfigSources, Origin};
 use layers::{Layers, flatten, join};
-pub use layers::{Origin, Sources};
 pub use secret::Secret;
 pub(crate) use seed::{Seed, Service};
 pub(crate) use units::Listen;
-pub use units::{Size, Span};
+pub use units::{ByteSize, HumanDuration};
 
-/// The settings of a node. `docs/configuration.md` lists every key with its default.
+/// The settings of a node. `docs/configuration.md` lists the keys with their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Settings {
@@ -46,8 +46,8 @@ pub(crate) struct Settings {
     pub(crate) trust: TrustSettings,
     /// `[ingress]`
     pub(crate) ingress: IngressSettings,
-    /// `[callers]`
-    pub(crate) callers: CallerSettings,
+    /// `[auth]`
+    pub(crate) auth: AuthSettings,
     /// `[admin]`
     pub(crate) admin: AdminSettings,
     /// `[health]`
@@ -81,12 +81,12 @@ pub(crate) struct NodeSettings {
     /// Number of threads that run modules. 0 is one per core.
     pub(crate) worker_threads: usize,
     /// Time limit for each run of a factory.
-    pub(crate) start_timeout: Span,
+    pub(crate) start_timeout: HumanDuration,
     /// The most shards of one module that read their checkpoint or run their `on_activate` hooks at once.
-    pub(crate) max_activations: u16,
+    pub(crate) max_concurrent_activations: u16,
     /// How long calls in flight may continue after the node is told to stop. The node has half of this time to hand
     /// over its modules.
-    pub(crate) stop_timeout: Span,
+    pub(crate) stop_timeout: HumanDuration,
 }
 
 /// Settings of the cluster that the node belongs to. A node without seeds forms a cluster alone, which others may join.
@@ -102,7 +102,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) advertise: Option<String>,
     /// Allows listening beyond loopback without certificates (`[trust]`): everybody on the network can read and change
     /// calls and placement.
-    pub(crate) plaintext_beyond_loopback: bool,
+    pub(crate) allow_plaintext: bool,
     /// Addresses of other nodes, `HOST:PORT`. A name may have several addresses, and the node resolves it repeatedly.
     /// With the cargo feature `kubernetes`, also `kubernetes://SERVICE.NAMESPACE:PORT`, which watches the Service's
     /// EndpointSlices.
@@ -115,37 +115,37 @@ pub(crate) struct ClusterSettings {
     /// Maximum number of nodes that vote on placement: 1, 3 or 5.
     pub(crate) max_voters: u32,
     /// How often a node gossips.
-    pub(crate) gossip_interval: Span,
+    pub(crate) gossip_interval: HumanDuration,
     /// A node counts as dead after a silence of this many usual gossip intervals. Raise it if `gossip_interval` is
     /// short.
-    pub(crate) gossip_phi: f64,
+    pub(crate) phi_threshold: f64,
     /// Other nodes may take over a node's modules this long after the leader last heard from the node.
-    pub(crate) lease: Span,
+    pub(crate) lease_duration: HumanDuration,
     /// How long lists show a node that has left in an orderly way. After that, the cluster forgets the node.
-    pub(crate) forget_after: Span,
+    pub(crate) forget_after: HumanDuration,
     /// How long the target of a move may take to start the module and copy its state.
-    pub(crate) move_timeout: Span,
+    pub(crate) move_timeout: HumanDuration,
     /// How long calls inside a module's old instance may continue after a move.
-    pub(crate) drain_timeout: Span,
-    /// How long a call may wait for a module that is being placed. A take-over needs `lease`, and five seconds more if
+    pub(crate) drain_timeout: HumanDuration,
+    /// How long a call may wait for a module that is being placed. A take-over needs `lease_duration`, and five seconds more if
     /// the leader has crashed.
-    pub(crate) call_wait: Span,
+    pub(crate) max_call_wait: HumanDuration,
     /// How long response streams may delay the move of their module, or the stop of a node that they pass through. Then
     /// the node ends them, and callers can reopen them.
-    pub(crate) stream_grace: Span,
+    pub(crate) stream_grace_period: HumanDuration,
     /// How long running calls may delay the move of a module with state. Then the node cuts them off. New callers wait
     /// meanwhile.
-    pub(crate) seal_timeout: Span,
+    pub(crate) seal_timeout: HumanDuration,
     /// How long a module's gate may stay closed while its state moves. After that, the module stays where it is. Calls
-    /// that wait longer than `call_wait` fail.
-    pub(crate) handover_timeout: Span,
+    /// that wait longer than `max_call_wait` fail.
+    pub(crate) handover_timeout: HumanDuration,
     /// Maximum size of a module's state for moves and checkpoints.
-    pub(crate) max_state_size: Size,
+    pub(crate) max_state_size: ByteSize,
     /// Maximum number of calls that wait for one module.
     pub(crate) max_waiting_calls: usize,
     /// Maximum size of the requests of waiting calls in the node's memory. The node reads up to 64 KiB of each waiting
     /// call. The rest stays with the caller, except for what HTTP/2 lets the caller send ahead.
-    pub(crate) max_waiting_bytes: Size,
+    pub(crate) max_waiting_bytes: ByteSize,
     /// Whether calls of a replicated module stay on this node if it has an instance.
     pub(crate) prefer_local: bool,
     /// The label that names a node's zone. Calls of a replicated module prefer hosts in the caller's zone. Empty: no
@@ -156,19 +156,19 @@ pub(crate) struct ClusterSettings {
     pub(crate) allow_incompatible: Vec<Override>,
     /// The cluster begins no move for balance while this many moves are under way, or while nodes run different
     /// versions of the program.
-    pub(crate) max_rebalancing: usize,
+    pub(crate) max_rebalance_moves: usize,
     /// The cluster begins no move by itself, not even for a drain, while this many are under way.
-    pub(crate) max_moves: usize,
+    pub(crate) max_concurrent_moves: usize,
     /// Epochs begin above this number. Set it for a new cluster if the modules' stores remember an earlier cluster's
     /// epochs.
-    pub(crate) epochs_above: u64,
-    /// Whether other nodes take over from a node with a stuck module (`supervision.stuck`), and its process ends. If not,
+    pub(crate) epoch_offset: u64,
+    /// Whether other nodes take over from a node with a stuck module (`supervision.stuck_threshold`), and its process ends. If not,
     /// the node only reports the module.
     pub(crate) abort_when_stuck: bool,
     /// How many answers an instance of a module keeps for methods with `(outpost.v1.delivery) = DEDUPE`.
     pub(crate) dedupe_entries: usize,
     /// Maximum size of all answers that an instance of a module keeps.
-    pub(crate) dedupe_bytes: Size,
+    pub(crate) dedupe_bytes: ByteSize,
 }
 
 impl ClusterSettings {
@@ -183,25 +183,25 @@ impl ClusterSettings {
 #[serde(default)]
 pub(crate) struct SupervisionSettings {
     /// The node reports a method or task that holds a shared thread for this long without an `await`.
-    pub(crate) stall: Span,
-    /// Whether the cluster moves a module away whose stalls add up to four times `stall` within a minute.
-    pub(crate) eject: bool,
+    pub(crate) stall_threshold: HumanDuration,
+    /// Whether the cluster moves a module away whose stalls add up to four times `stall_threshold` within a minute.
+    pub(crate) evict_on_stall: bool,
     /// A module is stuck once it has held a shared thread, or all of its own threads, for this long.
-    pub(crate) stuck: Span,
+    pub(crate) stuck_threshold: HumanDuration,
     /// Whether an overloaded node refuses calls that it would not answer within their deadlines.
-    pub(crate) shed: bool,
+    pub(crate) load_shedding: bool,
     /// A method whose calls compute for less than this may run in the task of a connection. With `"0s"`, none does.
-    pub(crate) quick: Span,
+    pub(crate) inline_threshold: HumanDuration,
 }
 
 impl Default for SupervisionSettings {
     fn default() -> Self {
         Self {
-            stall: Span::milliseconds(250),
-            eject: false,
-            stuck: Span::seconds(60),
-            shed: true,
-            quick: Span::microseconds(100),
+            stall_threshold: HumanDuration::milliseconds(250),
+            evict_on_stall: false,
+            stuck_threshold: HumanDuration::seconds(60),
+            load_shedding: true,
+            inline_threshold: HumanDuration::microseconds(100),
         }
     }
 }
@@ -216,23 +216,23 @@ pub(crate) struct TrustSettings {
     /// The private key of the certificate, in PEM.
     pub(crate) key: Option<PathBuf>,
     /// Certificates of the trusted authorities, in PEM.
-    pub(crate) authorities: Option<PathBuf>,
-    /// Certificate revocation lists (RFC 5280) of the `authorities`, in PEM, one for each authority that has one.
-    pub(crate) revocations: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
+    /// Certificate revocation lists (RFC 5280) of the `ca`, in PEM, one for each authority that has one.
+    pub(crate) crl: Option<PathBuf>,
     /// A file with the keys that encrypt gossip, one per line. The first key encrypts; all keys decrypt.
     /// `outpost keyring generate` makes a key.
     pub(crate) gossip_keys: Option<PathBuf>,
     /// Treatment of unencrypted gossip while a running cluster introduces keys.
-    pub(crate) plain_gossip: PlainGossip,
+    pub(crate) plaintext_gossip: PlaintextGossip,
 }
 
 /// Treatment of unencrypted gossip by a node that has gossip keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum PlainGossip {
+pub(crate) enum PlaintextGossip {
     /// Drops unencrypted gossip.
     #[default]
-    Refuse,
+    Reject,
     /// Reads unencrypted gossip, but sends only encrypted gossip: the second step of introducing keys.
     Accept,
     /// Sends unencrypted gossip, and reads both kinds: the first step of introducing keys.
@@ -242,12 +242,12 @@ pub(crate) enum PlainGossip {
 impl TrustSettings {
     /// Whether gossip is encrypted, and unencrypted gossip is dropped.
     pub(crate) fn seals(&self) -> bool {
-        self.gossip_keys.is_some() && self.plain_gossip == PlainGossip::Refuse
+        self.gossip_keys.is_some() && self.plaintext_gossip == PlaintextGossip::Reject
     }
 
     /// Whether nodes and operators need certificates.
     pub(crate) fn is_set(&self) -> bool {
-        self.certificate.is_some() && self.key.is_some() && self.authorities.is_some()
+        self.certificate.is_some() && self.key.is_some() && self.ca.is_some()
     }
 }
 
@@ -258,7 +258,7 @@ pub(crate) struct IngressSettings {
     /// Address for clients.
     pub(crate) listen: Listen,
     /// Allows listening beyond loopback without TLS: everybody on the network can read and change calls.
-    pub(crate) plaintext_beyond_loopback: bool,
+    pub(crate) allow_plaintext: bool,
     /// TLS for clients. Without it, the listener speaks plain text.
     pub(crate) tls: Option<TlsSettings>,
     /// Maximum number of open connections. A further one displaces a connection that has run no call for a second, or is
@@ -271,43 +271,43 @@ pub(crate) struct IngressSettings {
     pub(crate) max_concurrent_streams: u32,
     /// The largest message of a request from a client or another node, after decompression. A larger one fails with
     /// RESOURCE_EXHAUSTED. A server that `outpost-build` did not generate keeps its own limit too, 4 MiB by default.
-    pub(crate) max_message_size: Size,
+    pub(crate) max_message_size: ByteSize,
     /// The most bytes of all unanswered requests on this node, from clients and from other nodes. Further calls fail with
     /// RESOURCE_EXHAUSTED.
-    pub(crate) max_request_bytes: Size,
+    pub(crate) max_request_bytes: ByteSize,
     /// The most bytes of answers that wait for clients to read them. Beyond that, the node closes the connections on which
     /// an answer makes no progress.
-    pub(crate) max_response_bytes: Size,
+    pub(crate) max_response_bytes: ByteSize,
     /// How long a message of a request may take to come. The pauses between the messages of a stream do not count.
-    pub(crate) message_timeout: Span,
+    pub(crate) message_timeout: HumanDuration,
     /// The header in which a proxy names the client's address, such as `x-forwarded-for`. The last address counts. Set it
     /// only if all calls come through that proxy. Without it, all anonymous clients of a proxy count as one.
     pub(crate) client_address_header: Option<String>,
     /// How long the port stays open after the health checks have begun to report a stop, so that balancers can react.
-    pub(crate) stop_delay: Span,
+    pub(crate) stop_delay: HumanDuration,
     /// Maximum size of the headers of one call. A call with larger headers fails with RESOURCE_EXHAUSTED.
-    pub(crate) max_header_list_size: Size,
+    pub(crate) max_header_list_size: ByteSize,
     /// How often the node pings an idle connection.
-    pub(crate) keepalive_interval: Span,
+    pub(crate) keepalive_interval: HumanDuration,
     /// How long the answer to a ping may take.
-    pub(crate) keepalive_timeout: Span,
+    pub(crate) keepalive_timeout: HumanDuration,
     /// How long a connection is used before the node asks its client to connect again, so that a balancer can choose
     /// another node. Each connection lasts up to 10 % longer or shorter. Without it, connections do not end by age.
-    pub(crate) max_connection_age: Option<Span>,
+    pub(crate) max_connection_age: Option<HumanDuration>,
     /// How long calls may continue on a connection that has reached its age.
-    pub(crate) max_connection_age_grace: Span,
+    pub(crate) max_connection_age_grace: HumanDuration,
     /// How long a TLS handshake may take.
-    pub(crate) handshake_timeout: Span,
+    pub(crate) handshake_timeout: HumanDuration,
     /// How long a new connection may take to send the beginning of its HTTP, and an HTTP/1.1 request its head.
-    pub(crate) preface_timeout: Span,
+    pub(crate) preface_timeout: HumanDuration,
     /// How long an HTTP/1.1 connection stays open between two requests. Keep it longer than the keep-alive time of a load
     /// balancer in front.
-    pub(crate) idle_timeout: Span,
+    pub(crate) idle_timeout: HumanDuration,
     /// Whether browsers can call by gRPC-Web.
     pub(crate) grpc_web: bool,
     /// Whether clients can call by the Connect protocol, and by `google.api.http` rules.
     pub(crate) json: bool,
-    /// Treatment of unknown names in JSON. `ignore-fields` refuses only the values of enums, `refuse` the fields too, and
+    /// Treatment of unknown names in JSON. `ignore-fields` refuses only the values of enums, `reject` the fields too, and
     /// `ignore` neither.
     pub(crate) json_unknown_names: UnknownNames,
     /// The origins (`https://shop.example`) whose pages may call services, and send forms and open WebSockets to web
@@ -320,19 +320,19 @@ pub(crate) struct IngressSettings {
 /// Settings for the identity and the rights of callers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CallerSettings {
+pub(crate) struct AuthSettings {
     /// A file with rules for which clients and modules may call what. The node reads it again when it changes.
     pub(crate) policy: Option<PathBuf>,
     /// Treatment of calls that fail because of the policy, a bad token or an undeclared dependency.
-    pub(crate) mode: CallersMode,
+    pub(crate) mode: AuthMode,
     /// Verification of clients' tokens. Without it, the node does not check tokens, and modules can read them.
-    pub(crate) tokens: Option<TokenSettings>,
+    pub(crate) jwt: Option<JwtSettings>,
 }
 
-/// Values of [`CallerSettings::mode`].
+/// Values of [`AuthSettings::mode`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum CallersMode {
+pub(crate) enum AuthMode {
     /// Refuses the calls.
     #[default]
     Enforce,
@@ -342,7 +342,7 @@ pub(crate) enum CallersMode {
 
 /// Settings for the verification of JSON Web Tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TokenSettings {
+pub(crate) struct JwtSettings {
     /// A JWK Set with the issuer's keys. The node reads it again when it changes.
     pub(crate) keys: PathBuf,
     /// The accepted issuer of tokens: the claim `iss`.
@@ -357,7 +357,7 @@ pub(crate) struct TokenSettings {
     pub(crate) scopes_claim: String,
     /// Tolerated difference between the clocks of the issuer and the node.
     #[serde(default = "half_a_minute")]
-    pub(crate) leeway: Span,
+    pub(crate) leeway: HumanDuration,
 }
 
 /// Signature algorithms of tokens, by their names in RFC 7518 and RFC 8037. Algorithms with a shared secret are
@@ -386,8 +386,8 @@ fn scope() -> String {
     "scope".to_owned()
 }
 
-fn half_a_minute() -> Span {
-    Span::seconds(30)
+fn half_a_minute() -> HumanDuration {
+    HumanDuration::seconds(30)
 }
 
 /// TLS settings of the ingress.
@@ -399,9 +399,9 @@ pub(crate) struct TlsSettings {
     pub(crate) key: PathBuf,
     /// Certificates of the authorities for client certificates, in PEM. Without it, the node asks clients for no
     /// certificate.
-    pub(crate) client_authorities: Option<PathBuf>,
-    /// Certificate revocation lists of the `client_authorities`, in PEM, one for each authority that has one.
-    pub(crate) client_revocations: Option<PathBuf>,
+    pub(crate) client_ca: Option<PathBuf>,
+    /// Certificate revocation lists of the `client_ca`, in PEM, one for each authority that has one.
+    pub(crate) client_crl: Option<PathBuf>,
     /// Whether clients need a certificate.
     #[serde(default)]
     pub(crate) client_certificates: ClientCertificates,
@@ -454,7 +454,7 @@ pub(crate) struct MetricsSettings {
     /// Address for `/metrics`, plain HTTP. Without it, the node offers no metrics.
     pub(crate) listen: Option<Listen>,
     /// Allows listening beyond loopback: everybody on the network can read the names and the load of modules and nodes.
-    pub(crate) plaintext_beyond_loopback: bool,
+    pub(crate) allow_plaintext: bool,
 }
 
 /// Settings of the database that has the state of durable modules, and the checkpoints.
@@ -467,9 +467,9 @@ pub(crate) struct StoreSettings {
     /// A file with the password for PostgreSQL. The node reads it for each new connection.
     pub(crate) password_file: Option<PathBuf>,
     /// Time limit for each request to the store. Calls wait as long for a store that is away.
-    pub(crate) timeout: Span,
+    pub(crate) timeout: HumanDuration,
     /// How long the store keeps the answer of a `DEDUPE` call. Within this time, a call with the same id has no effect.
-    pub(crate) keep_answers: Span,
+    pub(crate) dedupe_ttl: HumanDuration,
 }
 
 impl Default for StoreSettings {
@@ -477,8 +477,8 @@ impl Default for StoreSettings {
         Self {
             url: Secret::default(),
             password_file: None,
-            timeout: Span::seconds(5),
-            keep_answers: Span::seconds(3600),
+            timeout: HumanDuration::seconds(5),
+            dedupe_ttl: HumanDuration::seconds(3600),
         }
     }
 }
@@ -488,16 +488,16 @@ impl Default for StoreSettings {
 #[serde(default)]
 pub(crate) struct DeliverySettings {
     /// The attempts of a delivery, after which it is a dead letter. 20 take about an hour.
-    pub(crate) attempts: u32,
+    pub(crate) max_attempts: u32,
     /// The time limit of one attempt.
-    pub(crate) timeout: Span,
+    pub(crate) timeout: HumanDuration,
     /// The maximum number of calls that wait in one shard for one module. Further ones are refused when they are sent.
     pub(crate) max_backlog: u64,
 }
 
 impl Default for DeliverySettings {
     fn default() -> Self {
-        Self { attempts: 20, timeout: Span::seconds(60), max_backlog: 2_000_000 }
+        Self { max_attempts: 20, timeout: HumanDuration::seconds(60), max_backlog: 2_000_000 }
     }
 }
 
@@ -509,7 +509,7 @@ pub(crate) struct CheckpointSettings {
     /// shared file system. Empty: the checkpoints are in the node's store.
     pub(crate) url: String,
     /// Time limit for each request to the store, and for a module to write or to read a checkpoint.
-    pub(crate) timeout: Span,
+    pub(crate) timeout: HumanDuration,
 }
 
 /// Settings of the log.
@@ -534,7 +534,7 @@ pub(crate) enum LogFormat {
 
 impl Default for CheckpointSettings {
     fn default() -> Self {
-        Self { url: String::new(), timeout: Span::seconds(30) }
+        Self { url: String::new(), timeout: HumanDuration::seconds(30) }
     }
 }
 
@@ -545,9 +545,9 @@ impl Default for NodeSettings {
             data_dir: None,
             labels: BTreeMap::new(),
             worker_threads: 0,
-            start_timeout: Span::seconds(60),
-            max_activations: 8,
-            stop_timeout: Span::seconds(20),
+            start_timeout: HumanDuration::seconds(60),
+            max_concurrent_activations: 8,
+            stop_timeout: HumanDuration::seconds(20),
         }
     }
 }
@@ -558,33 +558,33 @@ impl Default for ClusterSettings {
             name: String::new(),
             listen: Listen::loopback(7002),
             advertise: None,
-            plaintext_beyond_loopback: false,
+            allow_plaintext: false,
             seeds: Vec::new(),
             seeds_file: None,
             initial_voters: Vec::new(),
             max_voters: 5,
-            gossip_interval: Span::milliseconds(500),
-            gossip_phi: 12.0,
-            lease: Span::seconds(8),
-            forget_after: Span::seconds(3600),
-            move_timeout: Span::seconds(30),
-            drain_timeout: Span::seconds(20),
-            stream_grace: Span::seconds(2),
-            seal_timeout: Span::seconds(2),
-            handover_timeout: Span::seconds(4),
-            max_state_size: Size::mebibytes(1024),
-            call_wait: Span::seconds(20),
+            gossip_interval: HumanDuration::milliseconds(500),
+            phi_threshold: 12.0,
+            lease_duration: HumanDuration::seconds(8),
+            forget_after: HumanDuration::seconds(3600),
+            move_timeout: HumanDuration::seconds(30),
+            drain_timeout: HumanDuration::seconds(20),
+            stream_grace_period: HumanDuration::seconds(2),
+            seal_timeout: HumanDuration::seconds(2),
+            handover_timeout: HumanDuration::seconds(4),
+            max_state_size: ByteSize::mebibytes(1024),
+            max_call_wait: HumanDuration::seconds(20),
             max_waiting_calls: 10_000,
-            max_waiting_bytes: Size::mebibytes(64),
+            max_waiting_bytes: ByteSize::mebibytes(64),
             prefer_local: true,
             zone_label: "zone".to_owned(),
             allow_incompatible: Vec::new(),
-            max_rebalancing: 2,
-            max_moves: 32,
-            epochs_above: 0,
+            max_rebalance_moves: 2,
+            max_concurrent_moves: 32,
+            epoch_offset: 0,
             abort_when_stuck: true,
             dedupe_entries: 10_000,
-            dedupe_bytes: Size::mebibytes(16),
+            dedupe_bytes: ByteSize::mebibytes(16),
         }
     }
 }
@@ -593,26 +593,26 @@ impl Default for IngressSettings {
     fn default() -> Self {
         Self {
             listen: Listen::loopback(7000),
-            plaintext_beyond_loopback: false,
+            allow_plaintext: false,
             tls: None,
             max_connections: 10_000,
             max_sockets: 10_000,
             max_concurrent_streams: 256,
-            max_message_size: Size::mebibytes(4),
-            max_request_bytes: Size::mebibytes(128),
-            max_response_bytes: Size::mebibytes(128),
-            message_timeout: Span::seconds(30),
+            max_message_size: ByteSize::mebibytes(4),
+            max_request_bytes: ByteSize::mebibytes(128),
+            max_response_bytes: ByteSize::mebibytes(128),
+            message_timeout: HumanDuration::seconds(30),
             client_address_header: None,
-            stop_delay: Span::seconds(0),
-            max_header_list_size: Size::kibibytes(16),
-            keepalive_interval: Span::seconds(10),
-            keepalive_timeout: Span::seconds(5),
+            stop_delay: HumanDuration::seconds(0),
+            max_header_list_size: ByteSize::kibibytes(16),
+            keepalive_interval: HumanDuration::seconds(10),
+            keepalive_timeout: HumanDuration::seconds(5),
             max_connection_age: None,
-            max_connection_age_grace: Span::seconds(300),
-            handshake_timeout: Span::seconds(5),
-            preface_timeout: Span::seconds(5),
+            max_connection_age_grace: HumanDuration::seconds(300),
+            handshake_timeout: HumanDuration::seconds(5),
+            preface_timeout: HumanDuration::seconds(5),
             // Google Cloud's load balancers keep a connection for 600 seconds.
-            idle_timeout: Span::seconds(620),
+            idle_timeout: HumanDuration::seconds(620),
             grpc_web: true,
             json: true,
             json_unknown_names: UnknownNames::default(),
@@ -732,12 +732,12 @@ pub(crate) struct Configuration {
 /// A setting in force, as `APP config` prints it.
 ///
 /// ```
-/// use outpost::{App, Sources};
+/// use outpost::{App, ConfigSources};
 ///
-/// let settings = App::new("shop", "1.0.0").settings(&Sources::default().set("cluster.lease", "5s")).unwrap();
-/// let lease = settings.iter().find(|setting| setting.key == "cluster.lease").unwrap();
+/// let settings = App::new("shop", "1.0.0").settings(&ConfigSources::default().set("cluster.lease_duration", "5s")).unwrap();
+/// let lease = settings.iter().find(|setting| setting.key == "cluster.lease_duration").unwrap();
 /// assert_eq!(lease.value, r#""5s""#);
-/// assert_eq!(lease.origin, "flag --set cluster.lease");
+/// assert_eq!(lease.origin, "flag --set cluster.lease_duration");
 /// ```
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
@@ -756,7 +756,7 @@ impl Configuration {
     /// # Errors
     /// All faults that were found. Their correction may reveal more.
     pub(crate) fn load(
-        sources: &Sources,
+        sources: &ConfigSources,
         modules: &[Configured<'_>],
         resources: &[Configured<'_>],
     ) -> Result<Self, Vec<ConfigError>> {

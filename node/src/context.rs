@@ -8,7 +8,7 @@ pub(crate) mod compression;
 pub(crate) mod deadline;
 pub(crate) mod delivery;
 pub(crate) mod descriptors;
-pub(crate) mod direct_answer;
+pub(crate) mod direct_response;
 pub(crate) mod error;
 pub(crate) mod error_marks;
 pub(crate) mod headers;
@@ -99,7 +99,7 @@ impl CallContext {
     pub(crate) fn of_call(timeout: Option<&[u8]>) -> Result<(Self, Option<Instant>), CallError> {
         let outer = Self::current();
         if outer.depth >= MAX_DEPTH {
-            return Err(CallError::TooDeep(MAX_DEPTH));
+            return Err(CallError::CallDepthExceeded(MAX_DEPTH));
         }
         let deadline = deadline::of(timeout, outer.deadline);
         let own = if deadline == outer.deadline { None } else { deadline };
@@ -122,13 +122,13 @@ impl CallContext {
         deadline: Option<Instant>,
     ) -> Result<Self, CallError> {
         if depth >= MAX_DEPTH {
-            return Err(CallError::TooDeep(MAX_DEPTH));
+            return Err(CallError::CallDepthExceeded(MAX_DEPTH));
         }
         Ok(Self { deadline, ..Self::arrived(depth + 1, call_path, baggage) })
     }
 
     /// Returns this context with `baggage`, which somebody must hold.
-    pub(crate) fn begun_by(self, baggage: Option<BaggageId>) -> Self {
+    pub(crate) fn started_by(self, baggage: Option<BaggageId>) -> Self {
         Self { baggage, ..self }
     }
 

@@ -14,8 +14,8 @@
 
 mod call_task;
 pub(crate) mod connection_task;
+mod inline_tracker;
 mod mux_calls;
-mod quickness;
 mod relocation;
 mod standby;
 mod stopwatch;
@@ -24,8 +24,8 @@ mod write_coalescing;
 
 pub(crate) use call_task::CallTask;
 pub(crate) use connection_task::{ConnectionTask, PollLoop, StreamExecutor, StreamPlace, YieldOnce};
+pub(crate) use inline_tracker::InlineTracker;
 pub(crate) use mux_calls::MuxCalls;
-pub(crate) use quickness::Quickness;
 pub(crate) use relocation::{MovableStream, Relocation};
 pub(crate) use standby::Standby;
 pub(crate) use stream_end::end_stream_at;

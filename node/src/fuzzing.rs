@@ -15,17 +15,17 @@ use outpost_placement::{
     document::{self, Format},
     state::{Proposal, State},
 };
-use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxAnswer, MuxCall, carry_request, carry_response};
+use outpost_proto::cluster::v1::{CarryRequest, CarryResponse, MuxCall, MuxReply, carry_request, carry_response};
 use prost::Message as _;
 
-pub use crate::server::ingress::fuzzing::{json_door, json_query, json_rules};
+pub use crate::server::ingress::fuzzing::{json_ingress, json_query, json_rules};
 use crate::{
     call::fast_path::serving::MuxRequest,
-    config::{Configuration, Sources, Span, TokenAlgorithm, TokenSettings},
+    config::{ConfigSources, Configuration, HumanDuration, JwtSettings, TokenAlgorithm},
     host::dedupe::book::{Book, Bounds},
     link::frame,
     security::{
-        Client,
+        ClientIdentity,
         caller_policy::Policy,
         gossip_crypto::{Opener, Ring, Sealer},
         operators::Operators,
@@ -40,14 +40,14 @@ pub type Target = (&'static str, fn(&[u8]));
 pub const TARGETS: [Target; 12] = [
     ("sealed_gossip", sealed_gossip),
     ("link_frames", link_frames),
-    ("kept_answers", kept_answers),
+    ("cached_responses", cached_responses),
     ("placement_document", placement_document),
     ("placement_log", placement_log),
     ("configuration", configuration),
     ("trust_files", trust_files),
     ("identity", identity),
     ("tokens", tokens),
-    ("json_door", json_door),
+    ("json_ingress", json_ingress),
     ("json_query", json_query),
     ("json_rules", json_rules),
 ];
@@ -84,16 +84,16 @@ pub fn link_frames(data: &[u8]) {
         let _ = frame::request(call);
     }
     let in_stream = match CarryResponse::decode(data) {
-        Ok(CarryResponse { frame: Some(carry_response::Frame::Answer(answer)) }) => Some(answer),
+        Ok(CarryResponse { frame: Some(carry_response::Frame::Reply(response)) }) => Some(response),
         _ => None,
     };
-    for answer in MuxAnswer::decode(data).ok().into_iter().chain(in_stream) {
-        let _ = frame::response(answer);
+    for response in MuxReply::decode(data).ok().into_iter().chain(in_stream) {
+        let _ = frame::response(response);
     }
 }
 
 /// Reads the answers that travel with a module's state.
-pub fn kept_answers(data: &[u8]) {
+pub fn cached_responses(data: &[u8]) {
     let mut book = Book::<()>::new(Bounds { entries: 100, bytes: 1 << 20 });
     let _ = book.decode(data);
 }
@@ -127,7 +127,7 @@ pub fn configuration(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let environment = pairs.map(|(key, value)| (format!("OUTPOST_{key}"), value.to_owned())).collect();
-    let _ = Configuration::load(&Sources { environment, ..Sources::default() }, &[("cart", None)], &[]);
+    let _ = Configuration::load(&ConfigSources { environment, ..ConfigSources::default() }, &[("cart", None)], &[]);
 }
 
 /// Reads files of certificates, keys, revoked certificates and operators.
@@ -155,13 +155,13 @@ pub fn tokens(data: &[u8]) {
     /// A public key whose private key is gone. It has signed one token, which is in the corpus.
     const KEYS: &[u8] = br#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
         "x": "wbvOhIRfqYpXfQUOaa-WF9VQLnUjpYBiN6vBJ4sED1U", "y": "qOjppfQyeH9mBZwikAJ11KwsX3l-j7ew7e6NoFuQjSw"}]}"#;
-    let settings = TokenSettings {
+    let settings = JwtSettings {
         keys: std::path::PathBuf::new(),
         issuer: "https://id.example".to_owned(),
         audiences: vec!["shop".to_owned()],
         algorithms: vec![TokenAlgorithm::ES256, TokenAlgorithm::RS256, TokenAlgorithm::EdDSA],
         scopes_claim: "scope".to_owned(),
-        leeway: Span::seconds(30),
+        leeway: HumanDuration::seconds(30),
     };
     let now = std::time::Duration::from_secs(1_800_000_000);
     let text = String::from_utf8_lossy(data);
@@ -174,7 +174,7 @@ pub fn tokens(data: &[u8]) {
         let _ = tokens.check(&text, now);
     }
     let _ = Policy::parse(&text);
-    if let Some(client) = Client::decode(bytes::Bytes::copy_from_slice(data)) {
+    if let Some(client) = ClientIdentity::decode(bytes::Bytes::copy_from_slice(data)) {
         let _ = (client.certificate(), client.token());
     }
 }
@@ -192,8 +192,8 @@ mod tests {
 
     /// Returns the inputs of a folder, sorted by name.
     fn corpus(target: &str) -> Vec<Vec<u8>> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
-        let entries = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
+        let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
         let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
         paths.sort();
         paths.iter().map(|path| fs::read(path).unwrap()).collect()

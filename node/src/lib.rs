@@ -101,6 +101,7 @@ macro_rules! debug_fields {
 }
 
 mod architecture;
+mod broadcast;
 mod call;
 mod cli;
 #[doc(hidden)]
@@ -133,7 +134,6 @@ mod server;
 mod state;
 mod store;
 mod supervision;
-mod topics;
 mod util;
 
 /// The interface for this project's own simulation.
@@ -143,13 +143,14 @@ pub mod simulation {
     pub use crate::{machine::simulated::*, observer::*, store::simulated::*};
 }
 
+pub use broadcast::inbox::Gap;
 pub use call::{channel::Channel, handle::Handle, stream::Streaming};
-pub use config::{Secret, Sources};
+pub use config::{ConfigSources, Secret};
 pub use context::error_marks::{commit_anyway, retryable};
 pub use context::{caller::Caller, deadline::remaining, trace::Trace};
 pub use delivery::{
     call::Call,
-    cron::{BadCron, Cron},
+    cron::{Cron, ParseCronError},
     jobs::Job,
     reminders::reminder::Reminder,
 };
@@ -158,31 +159,30 @@ pub use entity::{
     Versions,
 };
 pub use module::{
-    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, Restart,
+    Arguments, Broadcast, Budget, Config, Context, Factory, Module, Parameter, ProgramError, Resource, RestartPolicy,
     ServiceSet, Services, Shards, StartError, StateClass, Subscription, fence, services,
 };
 #[doc(hidden)]
 pub use node::testing;
-pub use node::{App, Failure, NoService, Node, StopReport};
+pub use node::{App, Node, NodeFailure, StopReport, UnknownServiceError};
 pub use observe::{
     interceptor::{CallInfo, Interceptor},
     own_metrics::Metrics,
 };
 pub use outpost_proto::{
-    id::{BadModuleName, BadNodeId, ModuleName, NodeId},
+    id::{ModuleName, NodeId, ParseModuleNameError, ParseNodeIdError},
     shard::{AsKey, HashRange, Key},
 };
 /// The library of the metrics that [`Metrics`] takes.
 pub use prometheus_client;
-pub use security::{Client, Token, TrustError};
+pub use security::{ClientIdentity, Token, TrustError};
 pub use state::snapshot::{SerdeState, Snapshot, SnapshotError, SnapshotReader, SnapshotWriter, State};
-pub use topics::inbox::Gap;
 
 /// What the router of a [web module](Module::web) gets from its node, and gives to it.
 pub mod web {
     pub use crate::{
         context::web::{
-            Remote,
+            ConnectionInfo,
             error_page::error,
             route::{Route, RouteLayer, RouteService, routes},
         },

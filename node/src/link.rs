@@ -44,7 +44,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use outpost_proto::{
-    cluster::v1::{CarryResponse, MuxAnswer},
+    cluster::v1::{CarryResponse, MuxReply},
     id::{ModuleName, NodeId},
 };
 use parking_lot::Mutex;
@@ -119,13 +119,13 @@ pub(crate) struct Link {
     pub(crate) address: SocketAddr,
     streams: Opaque<KeptConnection<Sender>>,
     /// The clients of the shared streams, for small calls and for larger ones.
-    carrier: KeptConnection<MuxClient>,
+    mux: KeptConnection<MuxClient>,
     bulk: KeptConnection<MuxClient>,
     in_flight: AtomicUsize,
     /// A moving average of the node's response time, in microseconds.
     latency: AtomicU32,
     /// The time of the last answer, in milliseconds since the link was made.
-    answered: AtomicU64,
+    responded: AtomicU64,
     /// The time of the last bytes from the node, in milliseconds since the link was made. Answers to probes count, too.
     heard: Arc<AtomicU64>,
     made: Instant,
@@ -154,7 +154,7 @@ enum State<T> {
 /// The answer to a call on the shared stream.
 #[derive(Debug)]
 pub(crate) enum MuxResponse {
-    Answer(MuxAnswer),
+    Reply(MuxReply),
     /// The answer was too large for the shared stream, and was fetched on a stream of its own.
     Fetched(message::Response),
 }
@@ -178,8 +178,8 @@ impl SendError {
 }
 
 impl From<SendError> for tonic::Status {
-    fn from(unanswered: SendError) -> Self {
-        Self::unavailable(unanswered.reason())
+    fn from(send_error: SendError) -> Self {
+        Self::unavailable(send_error.reason())
     }
 }
 
@@ -203,11 +203,11 @@ impl Link {
             node,
             address,
             streams: Opaque::new(KeptConnection::new()),
-            carrier: KeptConnection::new(),
+            mux: KeptConnection::new(),
             bulk: KeptConnection::new(),
             in_flight: AtomicUsize::new(0),
             latency: AtomicU32::new(0),
-            answered: AtomicU64::new(0),
+            responded: AtomicU64::new(0),
             heard: Arc::default(),
             made: Instant::now(),
             trust: Opaque::new(trust),
@@ -216,7 +216,7 @@ impl Link {
 
     /// Returns whether a call would be refused at once.
     pub(crate) fn is_down(&self) -> bool {
-        self.streams.is_down() || self.carrier.is_down()
+        self.streams.is_down() || self.mux.is_down()
     }
 
     /// Returns the number of calls in flight.
@@ -226,7 +226,7 @@ impl Link {
 
     /// Returns the name and the state of each connection.
     pub(crate) fn connections(&self) -> [(&'static str, Connections); 3] {
-        [("carrier", self.carrier.look()), ("bulk", self.bulk.look()), ("streams", self.streams.look())]
+        [("mux", self.mux.look()), ("bulk", self.bulk.look()), ("streams", self.streams.look())]
     }
 
     /// Returns the time that one more call is expected to wait: the node's latency times its load (after Finagle's "peak
@@ -239,15 +239,15 @@ impl Link {
     /// Returns the node's response time in microseconds, at least 1. A node that has calls and is silent counts as slow as
     /// its silence is long. Otherwise a dead node would soon seem the fastest, and get all calls.
     pub(crate) fn latency(&self) -> u64 {
-        let answered = self.answered.load(Ordering::Relaxed);
+        let responded = self.responded.load(Ordering::Relaxed);
         let heard = self.heard.load(Ordering::Relaxed);
         let age = self.age();
         let took = u64::from(self.latency.load(Ordering::Relaxed));
-        let silent = age.saturating_sub(answered.max(heard));
+        let silent = age.saturating_sub(responded.max(heard));
         let takes = match self.in_flight() {
-            0 => took >> (age.saturating_sub(answered) / 1000).min(63),
+            0 => took >> (age.saturating_sub(responded) / 1000).min(63),
             // The node is alive, and its calls take long. It sends nothing more until the next probe.
-            _ if heard > answered && silent < ASKED_AGAIN => took,
+            _ if heard > responded && silent < ASKED_AGAIN => took,
             _ => took.max(silent * 1000),
         };
         takes.max(1)
@@ -255,7 +255,7 @@ impl Link {
 
     /// Returns whether the node has left a probe unanswered while a call waited for `waited`. A slow method does not cause that.
     pub(crate) fn was_silent_for(&self, waited: Duration) -> bool {
-        let last_sign = self.answered.load(Ordering::Relaxed).max(self.heard.load(Ordering::Relaxed));
+        let last_sign = self.responded.load(Ordering::Relaxed).max(self.heard.load(Ordering::Relaxed));
         let silent = self.age().saturating_sub(last_sign);
         silent.min(waited.as_millis() as u64) >= ASKED_AGAIN
     }
@@ -286,8 +286,8 @@ impl Link {
         request: message::Request,
         way: Arrival,
     ) -> Result<message::Response, SendError> {
-        let carrier = match self.carrier.get(MuxClient::takes_calls).await {
-            Ok(carrier) if frame::fits(request.headers()) => carrier,
+        let mux = match self.mux.get(MuxClient::takes_calls).await {
+            Ok(mux) if frame::fits(request.headers()) => mux,
             Ok(_) => return self.stream(request, way).await,
             Err(error) => return Err(SendError::NotSent(Box::new(request), error.to_string())),
         };
@@ -302,16 +302,16 @@ impl Link {
         let carried = match parts.uri.path_and_query() {
             Some(path) => {
                 let call = EncodedCall::new(&frame::call(path, &parts.headers, body.clone(), way));
-                self.carried(&carrier, module, call).await
+                self.carried(&mux, module, call).await
             }
             None => None,
         };
         match carried {
-            Some(Ok(MuxResponse::Answer(answer))) => {
-                frame::response(answer).map_err(|malformed| SendError::Broken(malformed.to_string()))
+            Some(Ok(MuxResponse::Reply(mux_reply))) => {
+                frame::response(mux_reply).map_err(|malformed| SendError::Broken(malformed.to_string()))
             }
             Some(Ok(MuxResponse::Fetched(response))) => Ok(response),
-            Some(Err(unanswered)) => Err(unanswered),
+            Some(Err(send_error)) => Err(send_error),
             // The shared stream takes no more calls.
             None => self.stream(message::Request::from_parts(parts, Body::new(Full::new(body))), way).await,
         }
@@ -323,39 +323,39 @@ impl Link {
     /// Dropping the future ends the call at the peer.
     pub(crate) async fn call(&self, module: &ModuleName, call: EncodedCall) -> Option<Result<MuxResponse, SendError>> {
         let connection = match call.lane {
-            Lane::Small => &self.carrier,
+            Lane::Small => &self.mux,
             Lane::Bulk => &self.bulk,
         };
-        let Some(carrier) = connection.now(MuxClient::takes_calls) else {
+        let Some(mux) = connection.now(MuxClient::takes_calls) else {
             // This call goes another way, and the next one finds the connection.
             connection.wanted.notify_one();
             return None;
         };
         let _counted = CountGuard::new(&self.in_flight);
-        self.carried(&carrier, module, call).await
+        self.carried(&mux, module, call).await
     }
 
     /// Sends a call on the shared stream. Returns `None` if that stream takes no more calls.
     async fn carried(
         &self,
-        carrier: &MuxClient,
+        mux: &MuxClient,
         module: &ModuleName,
         call: EncodedCall,
     ) -> Option<Result<MuxResponse, SendError>> {
         let began = Instant::now();
-        Some(match carrier.call(module, call).await? {
-            MuxOutcome::Answered(answer) => {
+        Some(match mux.call(module, call).await? {
+            MuxOutcome::Responded(response) => {
                 self.observe(began.elapsed());
-                Ok(MuxResponse::Answer(answer))
+                Ok(MuxResponse::Reply(response))
             }
             MuxOutcome::Parcel { token, unfetched } => {
                 self.observe(began.elapsed());
                 // Boxed, so that other calls do not pay for the size of this future.
-                let answer = Box::pin(self.fetch(token)).await;
-                if answer.is_ok() {
+                let response = Box::pin(self.fetch(token)).await;
+                if response.is_ok() {
                     unfetched.fetched();
                 }
-                answer.map(MuxResponse::Fetched)
+                response.map(MuxResponse::Fetched)
             }
             MuxOutcome::NotRun(why) => Err(SendError::NotRun(why)),
             MuxOutcome::Broken(why) if probes::is_broken(Rule::NoSecondAttempt) => Err(SendError::NotRun(why)),
@@ -374,7 +374,7 @@ impl Link {
             }
             Ok(response) => Ok(response),
             // The call itself has run, so a failed fetch must not report it as not run.
-            Err(unanswered) => Err(SendError::Broken(unanswered.reason())),
+            Err(send_error) => Err(SendError::Broken(send_error.reason())),
         }
     }
 
@@ -409,7 +409,7 @@ impl Link {
         let before = self.latency.load(Ordering::Relaxed);
         let now = if took > before { took } else { before - (before - took) / 8 };
         self.latency.store(now, Ordering::Relaxed);
-        self.answered.store(self.age(), Ordering::Relaxed);
+        self.responded.store(self.age(), Ordering::Relaxed);
     }
 
     fn age(&self) -> u64 {
@@ -420,8 +420,8 @@ impl Link {
         // A connection ends when its last sender is dropped.
         let streams =
             self.streams.keep(&self, |link| connect(link, StreamExecutor::default(), None).boxed(), is_open, drop);
-        let [small, bulk] = [&self.carrier, &self.bulk]
-            .map(|lane| lane.keep(&self, |link| open_carrier(link).boxed(), MuxClient::takes_calls, |it| it.retire()));
+        let [small, bulk] = [&self.mux, &self.bulk]
+            .map(|lane| lane.keep(&self, |link| open_mux(link).boxed(), MuxClient::takes_calls, |it| it.retire()));
         tokio::join!(streams, small, bulk);
     }
 }
@@ -632,30 +632,30 @@ struct NewConnection<T> {
 type ConnectFuture<'a, T> = BoxFuture<'a, Result<NewConnection<T>, LinkError>>;
 
 /// Makes a connection with a shared stream.
-async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, LinkError> {
+async fn open_mux(link: &Link) -> Result<NewConnection<MuxClient>, LinkError> {
     // Writes wait for a turn of other tasks, since callers that just got their answers have more calls to send.
     let turn = YieldOnce::default();
     let opened = connect(link, StreamExecutor::staying(), Some(turn.clone())).await?;
     let NewConnection { up: mut sender, mut connection, until } = opened;
     let inward = PollLoop::with(turn);
-    let carrier = MuxClient::default();
-    let mut request = message::Request::new(Body::new(carrier.requests()));
+    let mux = MuxClient::default();
+    let mut request = message::Request::new(Body::new(mux.requests()));
     address(&mut request, &link.authority, PathAndQuery::from_static(CARRY));
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
     let opening = timeout(CONNECT_LIMIT, sender.send_request(request));
-    let answers = tokio::select! {
-        opened = opening => answers(opened.map_err(|_| LinkError::ResponseTimeout(CONNECT_LIMIT))??)?,
+    let responses = tokio::select! {
+        opened = opening => responses(opened.map_err(|_| LinkError::ResponseTimeout(CONNECT_LIMIT))??)?,
         error = poll_fn(|cx| inward.poll(cx, |cx| connection.poll_unpin(cx))) => {
             return Err(error.unwrap_or(LinkError::Closed));
         }
     };
     let mut connection = holding(sender, connection).boxed();
     // However this future ends, even with the node itself, no call keeps waiting.
-    let closing = CarrierGuard(carrier.clone());
+    let closing = MuxGuard(mux.clone());
     let running = async move {
-        let CarrierGuard(carrier) = &closing;
-        let mut taking = pin!(carrier.take(answers));
+        let MuxGuard(mux) = &closing;
+        let mut taking = pin!(mux.take(responses));
         let why = tokio::select! {
             biased;
             why = &mut taking => why,
@@ -666,10 +666,10 @@ async fn open_carrier(link: &Link) -> Result<NewConnection<MuxClient>, LinkError
                 None => taking.await,
             }
         };
-        carrier.close(None, &why.to_string());
+        mux.close(None, &why.to_string());
         Some(why)
     };
-    Ok(NewConnection { up: carrier, connection: inward.around(running).boxed(), until })
+    Ok(NewConnection { up: mux, connection: inward.around(running).boxed(), until })
 }
 
 /// Holds the sender until the connection ends, since a connection without a sender ends at once.
@@ -680,7 +680,7 @@ async fn holding(sender: Sender, connection: ConnectionFuture) -> Option<LinkErr
 }
 
 /// Returns the answers to [`CARRY`], or the status if the peer sent only that.
-fn answers(response: http::Response<Incoming>) -> Result<Streaming<CarryResponse>, Status> {
+fn responses(response: http::Response<Incoming>) -> Result<Streaming<CarryResponse>, Status> {
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => {
@@ -698,9 +698,9 @@ fn address(request: &mut message::Request, authority: &Authority, path: PathAndQ
     *request.version_mut() = Version::HTTP_2;
 }
 
-struct CarrierGuard(MuxClient);
+struct MuxGuard(MuxClient);
 
-impl Drop for CarrierGuard {
+impl Drop for MuxGuard {
     fn drop(&mut self) {
         self.0.close(None, "the connection was closed");
     }
@@ -825,7 +825,7 @@ impl Drop for OpenLink {
     fn drop(&mut self) {
         self.task.abort();
         self.link.streams.close();
-        self.link.carrier.close();
+        self.link.mux.close();
         self.link.bulk.close();
     }
 }

@@ -7,17 +7,17 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outpost_proto::{
     cluster::v1::{
-        CarryRequest, CarryResponse, MuxAnswer, MuxCall, MuxOwner, carry_request, carry_response, mux_answer::Trailers,
+        CarryRequest, CarryResponse, MuxCall, MuxOwner, MuxReply, carry_request, carry_response, mux_reply::Trailers,
     },
     id::{Epoch, ModuleName},
 };
 use prost::Message as _;
 
-pub use crate::observe::figures::sample::sample_as_at_full_speed;
+pub use crate::observe::stats::sample::sample_as_at_full_speed;
 use crate::{
     BoxError, Context, Module, Node, ServiceSet,
     call::{module::ModuleFacts, slot::Slot, table::Table},
-    config::{CallerSettings, Settings},
+    config::{AuthSettings, Settings},
     context::{
         arrival::Arrival,
         call_path::{CallPath, SealingModules},
@@ -78,7 +78,7 @@ impl LeasedGate {
     #[must_use]
     pub fn pass(&self) -> bool {
         let Some(entered) = self.0.enter(CallPath::NONE, Origin::Here) else { return false };
-        let counts = self.0.may_answer().is_ok();
+        let counts = self.0.may_respond().is_ok();
         self.0.leave(entered);
         counts
     }
@@ -97,12 +97,12 @@ impl PolicyFixture {
     ///
     /// # Errors
     /// An invalid policy file.
-    pub fn by_a_file_in(folder: &Path) -> Result<Self, TrustError> {
-        let path = folder.join("policy.toml");
+    pub fn by_a_file_in(dir: &Path) -> Result<Self, TrustError> {
+        let path = dir.join("policy.toml");
         let rules: String = (0..10).map(|number| format!("[m{number}]\nmodules = [\"m0\", \"m1\"]\n")).collect();
         fs::write(&path, rules).expect("a place for a policy");
         let known: BTreeMap<_, _> = (0..10).map(|number| (module(&format!("m{number}")), Vec::new())).collect();
-        let settings = CallerSettings { policy: Some(path), ..CallerSettings::default() };
+        let settings = AuthSettings { policy: Some(path), ..AuthSettings::default() };
         let policy = CallPolicy::load(&settings, known, false)?;
         Ok(Self { policy, from: CallingModule::new(module("m0")), to: module("m7") })
     }
@@ -163,8 +163,8 @@ impl Frames {
     /// Writes an answer as the host does, and reads it as the caller's node does. Returns whether the answer has
     /// arrived.
     #[must_use]
-    pub fn carry_answer(&mut self) -> bool {
-        let answer = MuxAnswer {
+    pub fn carry_response_frame(&mut self) -> bool {
+        let response = MuxReply {
             id: 9,
             http_status: 0,
             headers: frame::fields(&self.fields),
@@ -172,7 +172,7 @@ impl Frames {
             trailers: Some(Trailers::Ok(true)),
             owner: Some(MuxOwner { epoch: 7, fence: 5 }),
         };
-        written_answer(answer, &mut self.buffer).is_some_and(|answer| frame::response(answer).is_ok())
+        written_response(response, &mut self.buffer).is_some_and(|response| frame::response(response).is_ok())
     }
 }
 
@@ -204,11 +204,11 @@ impl Host {
     ) -> Option<Res> {
         let call = written_call(path, &HeaderMap::new(), request, &mut self.buffer)?;
         let (mut execution, in_flight) = self.front.enter(call).ok()?;
-        let answer = pin!(execution.run()).now_or_never()??;
+        let response = pin!(execution.run()).now_or_never()??;
         drop((execution, in_flight));
-        let answer = written_answer(answer, &mut self.buffer)?;
-        let _fields = frame::headers(answer.headers).ok()?;
-        Res::decode(message_of(&answer.body)?).ok()
+        let response = written_response(response, &mut self.buffer)?;
+        let _fields = frame::headers(response.headers).ok()?;
+        Res::decode(message_of(&response.body)?).ok()
     }
 }
 
@@ -234,10 +234,10 @@ fn written_call(
 }
 
 /// Writes an answer as the host does, and returns it as the caller's node reads it.
-fn written_answer(answer: MuxAnswer, to: &mut BytesMut) -> Option<MuxAnswer> {
-    frame::put_response(carry_response::Frame::Answer(answer), to);
+fn written_response(response: MuxReply, to: &mut BytesMut) -> Option<MuxReply> {
+    frame::put_response(carry_response::Frame::Reply(response), to);
     match CarryResponse::decode(to.split().freeze().slice(PREFIX..)).ok()?.frame? {
-        carry_response::Frame::Answer(answer) => Some(answer),
+        carry_response::Frame::Reply(response) => Some(response),
         _ => None,
     }
 }

@@ -17,7 +17,7 @@ mod error;
 pub(crate) mod transfer;
 mod trial;
 
-pub(crate) use checkpoint::{Checkpoints, Shelf};
+pub(crate) use checkpoint::{CheckpointStore, Checkpoints};
 pub(crate) use driver::{Deps, Driver, Order, Runnable};
 pub(crate) use outpost_placement::destination::Preference;
 pub(crate) use transfer::{Offers, Source};

@@ -11,9 +11,9 @@
 
 pub(crate) mod error;
 
-mod answer;
 mod broadcast;
 mod budget;
+mod builder_call;
 mod checkpoint_requests;
 mod context;
 mod direct_access;
@@ -39,9 +39,9 @@ use outpost_placement::{Count, Kind};
 use outpost_proto::options;
 
 use crate::{call::handle::Handle, context::web::mount::Mount};
-use answer::{Answer, Question};
 pub use broadcast::{Broadcast, Subscription};
 pub use budget::Budget;
+use builder_call::{BuilderCall, Question};
 pub use context::{Config, Context};
 pub(crate) use context::{Ownership, Propose, Proposer, callable};
 pub(crate) use direct_access::direct_of;
@@ -61,7 +61,7 @@ pub(crate) use shared::Shared;
 pub(crate) use start::start;
 pub use state_class::StateClass;
 pub(crate) use state_maker::{StateMaker, StateParameter};
-pub use tasks::Restart;
+pub use tasks::RestartPolicy;
 pub(crate) use tasks::{Replacement, Tasks};
 
 /// The name of a factory that holds a thread.
@@ -123,7 +123,7 @@ pub struct Module {
     /// The class of the module's state, if the registration declares one.
     state: Option<StateClass>,
     /// The answers that the registration has given, in their order. A start refuses two answers to one question.
-    answers: Vec<Answer>,
+    builder_calls: Vec<BuilderCall>,
     /// A constructor for each `State` parameter of the factory.
     pub(crate) states: Vec<StateMaker>,
     /// The type and its name, if the registration has versions.
@@ -205,7 +205,7 @@ impl Module {
             kind: Kind::Exclusive,
             state: needs.states.first().map(|state| state.parameter.default_class()),
             versioned: None,
-            answers: Vec::new(),
+            builder_calls: Vec::new(),
             states: needs.states,
             exposure: Exposure::Private,
             budget: outpost_placement::Budget::default(),
@@ -224,7 +224,7 @@ impl Module {
         // No node hosts a module of this kind, so the factory never runs.
         let mut empty =
             Self::new(name, async || Err::<factory::Nothing, crate::BoxError>("the program has no code for it".into()));
-        empty.answer(Question::Hosts, "Module::external".to_owned());
+        empty.record_builder_call(Question::Hosts, "Module::external".to_owned());
         Self { services: vec![H::SERVICE.to_owned()], kind: Kind::External, ..empty }
     }
 
@@ -267,7 +267,7 @@ impl Module {
 
     /// Records that the registration has versions for the type `T`. `code` is the call that has given them.
     pub(crate) fn declare_versions<T: 'static>(&mut self, code: String) {
-        self.answer(Question::Versions, code);
+        self.record_builder_call(Question::Versions, code);
         self.versioned = Some((TypeId::of::<T>(), std::any::type_name::<T>()));
     }
 
@@ -282,7 +282,7 @@ impl Module {
     /// placement sets another number. Only for modules that have no state, or keep it elsewhere.
     #[must_use]
     pub fn replicated(mut self, hosts: u16) -> Self {
-        self.answer(Question::Hosts, format!(".replicated({hosts})"));
+        self.record_builder_call(Question::Hosts, format!(".replicated({hosts})"));
         self.kind = Kind::Replicated(Count::Exactly(hosts));
         self
     }
@@ -291,7 +291,7 @@ impl Module {
     /// or keep it elsewhere.
     #[must_use]
     pub fn on_every_node(mut self) -> Self {
-        self.answer(Question::Hosts, ".on_every_node()".to_owned());
+        self.record_builder_call(Question::Hosts, ".on_every_node()".to_owned());
         self.kind = Kind::Replicated(Count::Every);
         self
     }
@@ -299,7 +299,7 @@ impl Module {
     /// Declares that one node hosts the module at a time. That is the default for all but web modules.
     #[must_use]
     pub fn on_one_node(mut self) -> Self {
-        self.answer(Question::Hosts, ".on_one_node()".to_owned());
+        self.record_builder_call(Question::Hosts, ".on_one_node()".to_owned());
         self.kind = Kind::Exclusive;
         self
     }
@@ -307,12 +307,12 @@ impl Module {
     /// Divides the module into shards, which the cluster spreads over its nodes. The factory runs once for each shard, with
     /// a [`State`](crate::State) of its own. Each call goes to the shard of its key.
     ///
-    /// A module that a cluster has already hosted stays whole until an operator runs `outpost split`.
+    /// A module that a cluster has already hosted stays whole until an operator runs `outpost module split`.
     #[must_use]
     pub fn sharded(mut self, shards: Shards) -> Self {
-        self.answer(Question::Shards, format!(".sharded({})", shards.describe()));
+        self.record_builder_call(Question::Shards, format!(".sharded({})", shards.describe()));
         if self.sharding.is_none() {
-            self.answers.extend_from_slice(&shards.answers);
+            self.builder_calls.extend_from_slice(&shards.builder_calls);
         }
         self.sharding = Some(shards);
         self
@@ -321,7 +321,7 @@ impl Module {
     /// Limits the calls that the module runs and queues, gives it threads of its own, and says how often it may restart.
     #[must_use]
     pub fn budget(mut self, budget: Budget) -> Self {
-        self.answer(Question::Budget, format!(".budget({})", budget.describe()));
+        self.record_builder_call(Question::Budget, format!(".budget({})", budget.describe()));
         self.budget = budget.0;
         self
     }
@@ -335,13 +335,13 @@ impl Module {
     }
 
     fn declare_state(mut self, class: StateClass, code: String) -> Self {
-        self.answer(Question::State, code);
+        self.record_builder_call(Question::State, code);
         self.state = Some(class);
         self
     }
 
-    fn answer(&mut self, question: Question, code: String) {
-        self.answers.push(Answer { question, code });
+    fn record_builder_call(&mut self, question: Question, code: String) {
+        self.builder_calls.push(BuilderCall { question, code });
     }
 
     /// Returns the class of the module's state, as the log has it.
@@ -384,7 +384,7 @@ impl Module {
         }
         if self.mount.is_none()
             && self
-                .answers
+                .builder_calls
                 .iter()
                 .any(|it| matches!(it.question, Question::Host | Question::Prefix | Question::Origins))
         {

@@ -1,6 +1,7 @@
 //! Runs a node: its handle for the application, and its stop. `start` wires the parts.
 
 pub(crate) mod app;
+mod broadcast;
 pub(crate) mod cluster;
 mod credentials;
 pub(crate) mod functions;
@@ -15,7 +16,6 @@ mod store;
 mod stuck;
 pub(crate) mod subscribers;
 pub mod testing;
-mod topics;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -29,6 +29,7 @@ use tokio::{
 use tonic_health::server::HealthReporter;
 
 use crate::{
+    broadcast::hub::Hub,
     call::{channel::Channel, handle::Handle, route::Route, table::Table},
     config::{Configuration, Settings},
     machine::{Runtimes, Threads},
@@ -37,13 +38,12 @@ use crate::{
     observe::export::Exporter,
     server::{Facts, Phase, Server, Sockets},
     store::node_store::NodeStore,
-    topics::hub::Hub,
     util::first_value,
 };
 
 pub use app::App;
 use cluster::Cluster;
-pub use cluster::Failure;
+pub use cluster::NodeFailure;
 
 /// A running node: the modules of a program that are placed on it, and the listeners for clients, nodes and operators.
 ///
@@ -52,7 +52,7 @@ pub use cluster::Failure;
 /// ```no_run
 /// # use outpost_docs::{app, v1::{CounterHandle, Name}};
 /// # #[tokio::main] async fn main() -> Result<(), outpost::BoxError> {
-/// let node = app().start(&outpost::Sources::on_free_ports()).await?;
+/// let node = app().start(&outpost::ConfigSources::on_free_ports()).await?;
 /// let counter: CounterHandle = node.handle()?;
 /// counter.add(Name { name: "ada".into() }).await?;
 /// node.stop().await;
@@ -91,9 +91,9 @@ const LAST_GRACE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StopReport {
     /// Calls in flight at the deadline.
-    pub calls_cut: usize,
+    pub calls_cancelled: usize,
     /// Modules' tasks that still ran at the deadline.
-    pub tasks_cut: usize,
+    pub tasks_aborted: usize,
     /// Modules and shards whose state should have been saved, and was not. The log names each.
     pub states_lost: usize,
 }
@@ -101,7 +101,7 @@ pub struct StopReport {
 /// The error for a service that no module of this program serves.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no module of this program serves `{0}`")]
-pub struct NoService(&'static str);
+pub struct UnknownServiceError(&'static str);
 
 impl Node {
     /// The future is boxed, so that this crate compiles the start, and no application compiles it again.
@@ -161,11 +161,11 @@ impl Node {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> NodeFailure {
         tokio::select! {
             failure = self.cluster.failed() => failure,
-            () = self.orders.closed() => Failure::Modules,
-            module = first_value(self.stuck.clone()) => Failure::Stuck(module),
+            () = self.orders.closed() => NodeFailure::Modules,
+            module = first_value(self.stuck.clone()) => NodeFailure::Stuck(module),
         }
     }
 
@@ -180,9 +180,9 @@ impl Node {
     /// Returns a handle for code that is not a module.
     ///
     /// # Errors
-    /// [`NoService`] if no module serves the handle's service.
-    pub fn handle<H: Handle>(&self) -> Result<H, NoService> {
-        let slot = self.table.service(H::SERVICE).map_err(|_| NoService(H::SERVICE))?;
+    /// [`UnknownServiceError`] if no module serves the handle's service.
+    pub fn handle<H: Handle>(&self) -> Result<H, UnknownServiceError> {
+        let slot = self.table.service(H::SERVICE).map_err(|_| UnknownServiceError(H::SERVICE))?;
         Ok(H::from_route(Route::new(Arc::clone(slot))))
     }
 
@@ -249,25 +249,25 @@ impl Node {
         self.topics.closed.cancel();
         let passing = [self.ingress.passing_streams(), self.cluster.passing_streams()];
         let end_streams = async {
-            sleep(self.settings.cluster.stream_grace.get()).await;
+            sleep(self.settings.cluster.stream_grace_period.get()).await;
             for streams in passing {
                 streams.cancel();
             }
             pending().await
         };
-        let calls_cut = tokio::select! {
+        let calls_cancelled = tokio::select! {
             biased;
             cut = async { self.ingress.finish(deadline).await + self.cluster.finish_calls(deadline).await } => cut,
             never = end_streams => never,
         };
-        if calls_cut > 0 {
+        if calls_cancelled > 0 {
             self.facts.tell_cut();
         }
         self.ingress.end().await;
         let grace = deadline.saturating_duration_since(Instant::now()).max(LAST_GRACE);
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         let _ = self.orders.send(Order::Stop { grace, done }).await;
-        let tasks_cut = answer.await.unwrap_or_default();
+        let tasks_aborted = response.await.unwrap_or_default();
         if let Some(store) = &self.store {
             store.write_mark().await;
         }
@@ -278,6 +278,6 @@ impl Node {
         if let Some(traces) = self.traces {
             traces.finish().await;
         }
-        StopReport { calls_cut, tasks_cut, states_lost: self.facts.losses() - lost_before }
+        StopReport { calls_cancelled, tasks_aborted, states_lost: self.facts.losses() - lost_before }
     }
 }

@@ -4,9 +4,9 @@
 
 pub(crate) mod counters;
 pub(crate) mod export;
-pub(crate) mod figures;
 pub(crate) mod interceptor;
 pub(crate) mod module;
 pub(crate) mod observation;
 pub(crate) mod own_metrics;
 pub(crate) mod recorder;
+pub(crate) mod stats;

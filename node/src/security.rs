@@ -41,7 +41,7 @@ pub(crate) use acceptor::{Acceptor, RemoteEnd};
 pub(crate) use callers::{CallDenial, CallPolicy, CallingModule, ClientCertificate};
 pub(crate) use cert_expiry::{ConnectionLifetime, LifetimeEvent};
 pub(crate) use certificates::TrustSummary;
-pub use client::{Client, Token};
+pub use client::{ClientIdentity, Token};
 pub use error::TrustError;
 pub(crate) use external_trust::ExternalTrust;
 pub(crate) use files::{FileFollower, follow};

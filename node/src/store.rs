@@ -25,7 +25,6 @@ pub(crate) mod dialect;
 pub(crate) mod engine;
 pub(crate) mod entry;
 mod expiry;
-pub(crate) mod figures;
 pub(crate) mod location;
 mod mark;
 mod migrations;
@@ -40,6 +39,7 @@ pub(crate) mod shard_store;
 pub(crate) mod simulated;
 #[cfg(feature = "sqlite")]
 mod sqlite;
+pub(crate) mod stats;
 #[cfg(test)]
 #[cfg(feature = "sqlite")]
 mod tests;

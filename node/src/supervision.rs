@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! tasks, health check, panics, factory ─▶ supervisor ─▶ escalation (pure): task, module, other node, not ready
-//! marks of threads ─▶ stalls (pure) ────────┤   ├─▶ history (pure): what has happened; events, `outpost tree`
+//! marks of threads ─▶ stalls (pure) ────────┤   ├─▶ history (pure): what has happened; events, `outpost module tree`
 //! stores, checkpoints ──────────────────────┘   └─▶ problems (pure): what fails now; gossip, `outpost status`, metrics
 //! ```
 //! `module::tasks` runs the tasks, `migration::driver::restart` restarts modules, and `node::monitor` samples threads.

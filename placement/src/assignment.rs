@@ -209,10 +209,10 @@ impl AssignmentChange {
     pub const KINDS: [&str; 10] = [
         "assigned",
         "replicated",
-        "move_begun",
+        "move_started",
         "move_aborted",
         "handed_over",
-        "taken_back",
+        "move_reverted",
         "moved",
         "activated",
         "split",

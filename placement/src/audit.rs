@@ -39,7 +39,7 @@ impl Audit {
     /// Adds an entry, and computes its hash.
     pub fn add(&mut self, entry: AuditEntry) {
         let hash = audit::hash(self.entries.back().map_or(&self.previous, |last| &last.hash), &entry);
-        let AuditEntry { index, at_ms, by, from, kind, text, .. } = entry;
+        let AuditEntry { index, at_ms, author: by, from, kind, text, .. } = entry;
         self.entries.push_back(Entry { index, at_ms, by, from, kind, text, hash });
         if self.entries.len() > KEPT
             && let Some(oldest) = self.entries.pop_front()
@@ -53,7 +53,7 @@ impl Audit {
         self.entries.iter().cloned().map(|Entry { index, at_ms, by, from, kind, text, hash }| AuditEntry {
             index,
             at_ms,
-            by,
+            author: by,
             from,
             kind,
             text,

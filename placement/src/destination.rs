@@ -10,7 +10,7 @@ use crate::{
     state::State,
 };
 
-const RESTARTS: &str = "it has failed, and restarts; see `outpost tree`";
+const RESTARTS: &str = "it has failed, and restarts; see `outpost module tree`";
 
 /// The place that calls go to.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -205,10 +205,10 @@ pub struct NodeReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The number of moves under way, for whatever reason, at which no module begins to move for balance. Shards
-    /// are small, so only `max_moves` bounds them; 0 keeps them in place too.
-    pub max_rebalancing: usize,
+    /// are small, so only `max_concurrent_moves` bounds them; 0 keeps them in place too.
+    pub max_rebalance_moves: usize,
     /// The number of moves under way, for whatever reason, at which no further move begins at all.
-    pub max_moves: usize,
+    pub max_concurrent_moves: usize,
 }
 
 /// The changes to make, and the rules that can't be met.
@@ -290,7 +290,7 @@ impl<'a> Facts<'a> {
         for (node, facts) in &mut nodes {
             facts.newest = newest.is_none_or(|newest| state.nodes[node].version == *newest);
             if facts.standing.is_up() && !facts.newest {
-                limits.max_rebalancing = 0;
+                limits.max_rebalance_moves = 0;
             }
         }
         let declared =
@@ -366,7 +366,7 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
     plan.changes.sort_by_cached_key(|planned| {
         (planned.module.is_shard(), facts.shards.range(&planned.module), planned.module.clone())
     });
-    let mut left = facts.limits.max_moves.saturating_sub(facts.moves());
+    let mut left = facts.limits.max_concurrent_moves.saturating_sub(facts.moves());
     plan.changes.retain(|planned| match planned.change {
         AssignmentChange::BeginMove { .. } => {
             let begins = left > 0;
@@ -375,7 +375,7 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
         }
         _ => true,
     });
-    if facts.limits.max_rebalancing > 0 {
+    if facts.limits.max_rebalance_moves > 0 {
         sharded::balance(&survey, &targets, left, &mut plan);
     }
     plan.unplaced.sort_by(|a, b| a.module.cmp(&b.module));

@@ -103,14 +103,15 @@ impl Shards {
     /// Checks whether a module or a shard can become `count` shards.
     pub(super) fn may_split(&self, parent: &ModuleName, count: u16) -> Result<(), String> {
         if self.is_split(parent.as_str()) || (parent.is_shard() && !self.has(parent)) {
-            return Err("it is split already; name one of its shards, as `outpost modules --where MODULE` lists them"
-                .to_owned());
+            return Err(
+                "it is split already; name one of its shards, as `outpost module hosts MODULE` lists them".to_owned()
+            );
         }
         let others = self.of(parent.module()).len().saturating_sub(1);
-        let most = usize::from(MAX_SHARDS).saturating_sub(others).min(self.range(parent).size() as usize);
-        if !(2..=most).contains(&usize::from(count)) {
+        let max = usize::from(MAX_SHARDS).saturating_sub(others).min(self.range(parent).size() as usize);
+        if !(2..=max).contains(&usize::from(count)) {
             return Err(format!(
-                "it can't become {count} shards: a split makes at least 2, and there is room for {most}"
+                "it can't become {count} shards: a split makes at least 2, and there is room for {max}"
             ));
         }
         Ok(())

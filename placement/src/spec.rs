@@ -308,7 +308,7 @@ impl EffectiveRules {
         match self.kind {
             Kind::Replicated(count) => lines.push(format!("replicas = {count} ({})", from.replicas)),
             Kind::Pool { size, hosts } => lines.push(format!(
-                "min = {}, max = {}, idle = {}; hosts wanted now: {hosts}",
+                "min = {}, max = {}, idle_timeout = {}; hosts wanted now: {hosts}",
                 size.min(),
                 size.max(),
                 humantime::format_duration(size.idle())

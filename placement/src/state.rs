@@ -262,7 +262,7 @@ pub struct Event {
     /// The index of the entry that the event is about.
     pub index: u64,
     pub at: Timestamp,
-    /// The kind of the event, such as "node-joined" or "move-begun". Scripts may rely on these words.
+    /// The kind of the event, such as "node-joined" or "move-started". Scripts may rely on these words.
     pub kind: String,
     pub module: Option<ModuleName>,
     pub node: Option<NodeId>,
@@ -411,10 +411,10 @@ pub enum Rejection {
     #[error(
         "node `{node}` has protocol level {level}, and node `{other}` is registered with level {other_level}; the levels \
          in a cluster may differ by one: change the version of Outpost by one level at a time, or remove `{other}` with \
-         `outpost forget` if it is gone"
+         `outpost node remove` if it is gone"
     )]
     Protocol { node: NodeId, level: ProtocolLevel, other: NodeId, other_level: ProtocolLevel },
-    #[error("no node reaches a store with the id `{0}`; `outpost why MODULE` shows what each node reaches")]
+    #[error("no node reaches a store with the id `{0}`; `outpost module describe MODULE` shows what each node reaches")]
     NoStore(String),
     #[error("the number of voters is {0}; it must be 1, 3 or 5, or 0 for automatic")]
     Voters(u32),
@@ -475,7 +475,7 @@ impl State {
             self.audit.add(AuditEntry {
                 index,
                 at_ms: at.0,
-                by: by.clone(),
+                author: by.clone(),
                 from: format!("{from} at {node}"),
                 kind: kind.clone(),
                 text: text.clone(),
@@ -537,7 +537,7 @@ impl State {
             return Err(Rejection::Founded);
         }
         cluster.clone_into(&mut self.cluster);
-        Ok(EventDraft::new("cluster-founded", format!("cluster {cluster} was founded")))
+        Ok(EventDraft::new("cluster-created", format!("cluster {cluster} was founded")))
     }
 
     fn set_voters(&mut self, count: u32) -> Result<EventDraft, Rejection> {
@@ -547,7 +547,7 @@ impl State {
             _ => return Err(Rejection::Voters(count)),
         };
         self.voters_set = count;
-        Ok(EventDraft::new("voters-set", text))
+        Ok(EventDraft::new("voters-changed", text))
     }
 
     fn set_spec(&mut self, proposal: &Proposal, expect: u64, spec: &Spec, why: &str) -> Result<EventDraft, Rejection> {
@@ -566,7 +566,7 @@ impl State {
         if self.specs.len() > HISTORY {
             self.specs.pop_front();
         }
-        Ok(EventDraft::new("spec-changed", format!("the placement is now version {version}")).because(why))
+        Ok(EventDraft::new("placement-changed", format!("the placement is now version {version}")).because(why))
     }
 
     fn note(&mut self, proposal: &Proposal, notice: &Notice) -> EventDraft {

@@ -355,7 +355,7 @@ fn compare(old: &Interface, new: &Interface) -> Result<Option<String>, Descripto
     let more = found.len().saturating_sub(1);
     Ok(found.first().map(|first| match more {
         0 => format!("{}: {}", first.what, first.problem),
-        _ => format!("{}: {} (and {more} more; `outpost check-compat` lists them)", first.what, first.problem),
+        _ => format!("{}: {} (and {more} more; `outpost cluster check-compat` lists them)", first.what, first.problem),
     }))
 }
 

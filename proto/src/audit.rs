@@ -13,7 +13,7 @@ pub const FIRST: &str = "0000000000000000000000000000000000000000000000000000000
 /// `previous` and the entry's fields, each preceded by its length. The entry's own `hash` does not count.
 #[must_use]
 pub fn hash(previous: &str, entry: &AuditEntry) -> String {
-    let AuditEntry { index, at_ms, by, from, kind, text, hash: _ } = entry;
+    let AuditEntry { index, at_ms, author: by, from, kind, text, hash: _ } = entry;
     let mut hasher = Sha256::new();
     for field in [previous.as_bytes(), &index.to_be_bytes(), &at_ms.to_be_bytes()] {
         hasher.update((field.len() as u64).to_be_bytes());
@@ -50,7 +50,7 @@ mod tests {
             let entry = AuditEntry {
                 index,
                 at_ms: index * 1000,
-                by: "alice".to_owned(),
+                author: "alice".to_owned(),
                 from: "10.0.0.1:5".to_owned(),
                 kind: "node-cordoned".to_owned(),
                 text: format!("node-{index} gets nothing new"),
@@ -72,13 +72,13 @@ mod tests {
             change(&mut entries);
             first_break(FIRST, &entries).map(|entry| entry.index)
         };
-        assert_eq!(broken(&|entries| entries[1].by = "mallory".to_owned()), Some(2));
+        assert_eq!(broken(&|entries| entries[1].author = "mallory".to_owned()), Some(2));
         assert_eq!(broken(&|entries| drop(entries.remove(1))), Some(3));
         assert_eq!(broken(&|entries| entries.swap(2, 3)), Some(4));
         assert_eq!(broken(&|entries| entries[3].at_ms += 1), Some(4));
         // A letter moves from one field to the next.
         let moved = |entries: &mut Vec<AuditEntry>| {
-            entries[0].by = "alic".to_owned();
+            entries[0].author = "alic".to_owned();
             entries[0].from = "e10.0.0.1:5".to_owned();
         };
         assert_eq!(broken(&moved), Some(1));

@@ -278,11 +278,11 @@ mod tests {
 
     /// Compiles a `.proto` file, given without its first lines. Returns its services.
     fn services(body: &str) -> Vec<ServiceDescriptor> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.proto");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.proto");
         let syntax = if body.contains("required ") { "proto2" } else { "proto3" };
         std::fs::write(&path, format!("syntax = \"{syntax}\";\npackage a;\n{body}")).unwrap();
-        let mut compiler = protox::Compiler::new([folder.path(), "proto".as_ref()]).unwrap();
+        let mut compiler = protox::Compiler::new([dir.path(), "proto".as_ref()]).unwrap();
         compiler.open_file(&path).unwrap_or_else(|error| panic!("{error:?}"));
         compiler.descriptor_pool().services().collect()
     }

@@ -1,4 +1,4 @@
-//! Renders descriptions of modules for people. The application (`APP modules`) and the operator's tool (`outpost modules`)
+//! Renders descriptions of modules for people. The application (`APP modules`) and the operator's tool (`outpost module list`)
 //! both print them.
 
 use std::fmt::Write as _;

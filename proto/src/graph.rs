@@ -1,4 +1,4 @@
-//! The call graph of a program: who may call whom, and who does. `APP modules --graph` and `outpost graph` print it.
+//! The call graph of a program: who may call whom, and who does. `APP modules --graph` and `outpost module graph` print it.
 
 mod render;
 
@@ -47,7 +47,7 @@ pub struct Edge {
     /// The events of the caller that the module subscribes to, by their full names. They make no dependency.
     pub events: Vec<String>,
     /// The calls, if there were any.
-    pub measured: Option<CallFigures>,
+    pub measured: Option<CallStats>,
 }
 
 impl Edge {
@@ -59,7 +59,7 @@ impl Edge {
 
 /// The figures of some calls in a window of time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct CallFigures {
+pub struct CallStats {
     /// All calls.
     pub calls_per_second: f64,
     /// The calls that did not end with OK.
@@ -78,7 +78,7 @@ pub struct CallFigures {
 
 impl Graph {
     /// Returns the graph of a program, with the figures of each caller and callee that has some.
-    pub fn new<'a>(program: &'a DescribeResponse, measured: BTreeMap<(&'a str, &'a str), CallFigures>) -> Self {
+    pub fn new<'a>(program: &'a DescribeResponse, measured: BTreeMap<(&'a str, &'a str), CallStats>) -> Self {
         let mut fan_in: BTreeMap<&str, usize> = BTreeMap::new();
         let mut edges: BTreeMap<(&str, &str), Edge> = BTreeMap::new();
         let new = |from: &str, to: &str| Edge { from: from.to_owned(), to: to.to_owned(), ..Edge::default() };
@@ -109,7 +109,7 @@ impl Graph {
     ///
     /// # Errors
     /// There is no such module. The text names the modules.
-    pub fn answer(self, cycles: bool, callee: Option<&String>) -> Result<Self, String> {
+    pub fn filter(self, cycles: bool, callee: Option<&String>) -> Result<Self, String> {
         let names: Vec<&str> = self.modules.iter().map(|it| &*it.name).collect();
         let callees = self.callees();
         match callee {
@@ -180,13 +180,9 @@ mod tests {
             dependencies: calls.split_whitespace().map(str::to_owned).collect(),
             ..Module::default()
         });
-        let local = CallFigures {
-            calls_per_second: 4100.0,
-            p99_seconds: Some(0.0004),
-            estimated: true,
-            ..CallFigures::default()
-        };
-        let remote = CallFigures { remote_per_second: 4100.0, estimated: false, ..local };
+        let local =
+            CallStats { calls_per_second: 4100.0, p99_seconds: Some(0.0004), estimated: true, ..CallStats::default() };
+        let remote = CallStats { remote_per_second: 4100.0, estimated: false, ..local };
         let program = DescribeResponse { modules: modules.into(), ..DescribeResponse::default() };
         Graph::new(&program, [((CLIENTS, "a"), remote), (("a", "b"), local)].into())
     }
@@ -197,9 +193,9 @@ mod tests {
 
     #[test]
     fn questions_keep_only_their_edges() {
-        assert_eq!(edges(&graph().answer(true, None).unwrap()), ["b>c", "c>b"]);
-        assert_eq!(edges(&graph().answer(false, Some(&"c".to_owned())).unwrap()), ["(clients)>a", "a>b", "b>c", "c>b"]);
-        assert!(graph().answer(false, Some(&"d".to_owned())).unwrap_err().contains("a, b, c, end-x"));
+        assert_eq!(edges(&graph().filter(true, None).unwrap()), ["b>c", "c>b"]);
+        assert_eq!(edges(&graph().filter(false, Some(&"c".to_owned())).unwrap()), ["(clients)>a", "a>b", "b>c", "c>b"]);
+        assert!(graph().filter(false, Some(&"d".to_owned())).unwrap_err().contains("a, b, c, end-x"));
     }
 
     #[test]

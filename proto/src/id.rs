@@ -24,26 +24,26 @@ impl ModuleName {
     /// Parses a name.
     ///
     /// # Errors
-    /// [`BadModuleName`] with the name.
-    pub fn parse(name: &str) -> Result<Self, BadModuleName> {
+    /// [`ParseModuleNameError`] with the name.
+    pub fn parse(name: &str) -> Result<Self, ParseModuleNameError> {
         let letters = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         let bytes = name.as_bytes();
         let good = bytes.len() <= 63
             && bytes.first().is_some_and(u8::is_ascii_lowercase)
             && bytes.last() != Some(&b'-')
             && bytes.iter().all(letters);
-        if good { Ok(Self(name.into())) } else { Err(BadModuleName(name.to_owned())) }
+        if good { Ok(Self(name.into())) } else { Err(ParseModuleNameError(name.to_owned())) }
     }
 
     /// Parses the name of a module, or of one of its shards.
     ///
     /// # Errors
-    /// [`BadModuleName`] with the name.
-    pub fn parse_shard(name: &str) -> Result<Self, BadModuleName> {
+    /// [`ParseModuleNameError`] with the name.
+    pub fn parse_shard(name: &str) -> Result<Self, ParseModuleNameError> {
         let Some((module, path)) = name.split_once('/') else { return Self::parse(name) };
         let is_number = |text: &str| text.parse::<u16>().is_ok_and(|number| number.to_string() == text);
         let good = Self::parse(module).is_ok() && path.len() <= 63 && path.split('.').all(is_number);
-        if good { Ok(Self(name.into())) } else { Err(BadModuleName(name.to_owned())) }
+        if good { Ok(Self(name.into())) } else { Err(ParseModuleNameError(name.to_owned())) }
     }
 
     /// Returns the name without its shard: `cart` for `cart/17`.
@@ -106,12 +106,12 @@ impl fmt::Debug for ModuleName {
     "`{0}` can't name a module: use 1 to 63 lower-case letters, digits and dashes, \
      beginning with a letter and not ending with a dash"
 )]
-pub struct BadModuleName(pub String);
+pub struct ParseModuleNameError(pub String);
 
 impl TryFrom<String> for ModuleName {
-    type Error = BadModuleName;
+    type Error = ParseModuleNameError;
 
-    fn try_from(name: String) -> Result<Self, BadModuleName> {
+    fn try_from(name: String) -> Result<Self, ParseModuleNameError> {
         Self::parse_shard(&name)
     }
 }
@@ -134,15 +134,15 @@ impl NodeId {
     /// Parses a name.
     ///
     /// # Errors
-    /// [`BadNodeId`] with the name.
-    pub fn parse(name: &str) -> Result<Self, BadNodeId> {
+    /// [`ParseNodeIdError`] with the name.
+    pub fn parse(name: &str) -> Result<Self, ParseNodeIdError> {
         let letters = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
         let bytes = name.as_bytes();
         let good = (1..=63).contains(&bytes.len())
             && bytes.first() != Some(&b'-')
             && bytes.last() != Some(&b'-')
             && bytes.iter().all(letters);
-        if good { Ok(Self(name.into())) } else { Err(BadNodeId(name.to_owned())) }
+        if good { Ok(Self(name.into())) } else { Err(ParseNodeIdError(name.to_owned())) }
     }
 
     /// Returns the name as text.
@@ -165,9 +165,9 @@ impl fmt::Debug for NodeId {
 }
 
 impl TryFrom<String> for NodeId {
-    type Error = BadNodeId;
+    type Error = ParseNodeIdError;
 
-    fn try_from(name: String) -> Result<Self, BadNodeId> {
+    fn try_from(name: String) -> Result<Self, ParseNodeIdError> {
         Self::parse(&name)
     }
 }
@@ -184,7 +184,7 @@ impl From<NodeId> for String {
     "`{0}` can't name a node: use 1 to 63 lower-case letters, digits and dashes, \
      neither beginning nor ending with a dash"
 )]
-pub struct BadNodeId(pub String);
+pub struct ParseNodeIdError(pub String);
 
 /// A process under a node's name. Each restart of the node makes a new incarnation, with a higher generation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -270,18 +270,18 @@ impl fmt::Display for Timestamp {
 
 /// Times are read by RFC 3339, in UTC only.
 impl FromStr for Timestamp {
-    type Err = BadTimestamp;
+    type Err = ParseTimestampError;
 
-    fn from_str(text: &str) -> Result<Self, BadTimestamp> {
+    fn from_str(text: &str) -> Result<Self, ParseTimestampError> {
         let since = humantime::parse_rfc3339(text).ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        since.and_then(|since| u64::try_from(since.as_millis()).ok()).map(Self).ok_or(BadTimestamp)
+        since.and_then(|since| u64::try_from(since.as_millis()).ok()).map(Self).ok_or(ParseTimestampError)
     }
 }
 
 /// A text that is no time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a time in UTC; write it as 2026-12-01T00:00:00Z")]
-pub struct BadTimestamp;
+pub struct ParseTimestampError;
 
 #[cfg(test)]
 mod tests {
@@ -293,7 +293,7 @@ mod tests {
             assert_eq!(NodeId::parse(good).unwrap().as_str(), good);
         }
         for bad in ["", "Node", "-a", "a-", "a_b", "a.b", &"x".repeat(64)] {
-            assert_eq!(NodeId::parse(bad), Err(BadNodeId(bad.to_owned())));
+            assert_eq!(NodeId::parse(bad), Err(ParseNodeIdError(bad.to_owned())));
         }
     }
 
@@ -306,7 +306,7 @@ mod tests {
         for bad in
             ["", "tomorrow", "2026-12-01", "2026-12-01T00:00:00", "2026-12-01T00:00:00+01:00", "1969-12-31T23:59:59Z"]
         {
-            assert_eq!(bad.parse::<Timestamp>(), Err(BadTimestamp), "{bad}");
+            assert_eq!(bad.parse::<Timestamp>(), Err(ParseTimestampError), "{bad}");
         }
     }
 
@@ -316,7 +316,7 @@ mod tests {
             assert_eq!(ModuleName::parse(good).unwrap().as_str(), good);
         }
         for bad in ["", "Cart", "2nd", "-a", "a-", "a_b", "a.b", "käse", &"x".repeat(64)] {
-            assert_eq!(ModuleName::parse(bad), Err(BadModuleName(bad.to_owned())));
+            assert_eq!(ModuleName::parse(bad), Err(ParseModuleNameError(bad.to_owned())));
         }
     }
 }

@@ -80,11 +80,11 @@ pub mod metadata {
     /// The outcome, on an error of the framework's own: `not-executed` or `unknown`. The module may have run only if it is
     /// `unknown`.
     pub const OUTCOME: &str = "outpost-outcome";
-    /// The reason, on an error of the framework's own. It is a stable word: `moved`, `broken` and so on.
+    /// The reason, on an error of the framework's own. It is a stable word: `moved`, `connection-lost` and so on.
     pub const REASON: &str = "outpost-reason";
     /// Present if a method has returned an error and still committed its changes.
     pub const COMMITTED: &str = "outpost-committed";
-    /// The node or the external server whose connection has broken, on an error with the reason `broken`.
+    /// The node or the external server whose connection has broken, on an error with the reason `connection-lost`.
     pub const LOST_HOST: &str = "outpost-lost-host";
     /// The id of a call, which stays the same when the call is made again. A client may set its own.
     pub const CALL_ID: &str = "outpost-call-id";

@@ -174,23 +174,23 @@ impl fmt::Display for HashRange {
 /// A text that is no range of hashes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no range of hashes; a range reads 1100-11ff")]
-pub struct BadRange(String);
+pub struct ParseRangeError(String);
 
 impl FromStr for HashRange {
-    type Err = BadRange;
+    type Err = ParseRangeError;
 
-    fn from_str(text: &str) -> Result<Self, BadRange> {
+    fn from_str(text: &str) -> Result<Self, ParseRangeError> {
         let hash = |digits| u16::from_str_radix(digits, 16).ok();
         let range =
             text.split_once('-').and_then(|(first, last)| Some(Self { first: hash(first)?, last: hash(last)? }));
-        range.filter(|range| range.first <= range.last).ok_or_else(|| BadRange(text.to_owned()))
+        range.filter(|range| range.first <= range.last).ok_or_else(|| ParseRangeError(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for HashRange {
-    type Error = BadRange;
+    type Error = ParseRangeError;
 
-    fn try_from(text: String) -> Result<Self, BadRange> {
+    fn try_from(text: String) -> Result<Self, ParseRangeError> {
         text.parse()
     }
 }

@@ -33,7 +33,7 @@ pub struct TestCluster {
     pub(crate) network: Option<Network>,
     pub(crate) ports: Vec<Port>,
     pub(crate) store: TestStore,
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     /// The milliseconds by which the clock was turned ahead.
     pub(crate) turned: tokio::sync::watch::Sender<u64>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct RunningNode {
 
 impl fmt::Debug for TestCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TestCluster").field("nodes", &self.names()).finish_non_exhaustive()
+        f.debug_struct("TestCluster").field("nodes", &self.node_names()).finish_non_exhaustive()
     }
 }
 
@@ -83,7 +83,7 @@ impl TestCluster {
 impl TestCluster {
     /// Returns the names of the running nodes.
     #[must_use]
-    pub fn names(&self) -> Vec<String> {
+    pub fn node_names(&self) -> Vec<String> {
         self.nodes.keys().cloned().collect()
     }
 
@@ -95,8 +95,8 @@ impl TestCluster {
 
     /// Returns the temporary folder of the cluster.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Returns the way from all nodes to their store.
@@ -107,23 +107,23 @@ impl TestCluster {
 
     /// Stops a node as SIGTERM does: the node hands its modules over, and lets calls finish.
     pub async fn stop(&mut self, node: &str) -> StopReport {
-        self.take(node).stop().await
+        self.take_node(node).stop().await
     }
 
     /// Ends a node as a crash does. [`Self::restart`] brings it back.
     pub fn kill(&mut self, node: &str) {
-        drop(self.take(node));
+        drop(self.take_node(node));
         self.killed.push(node.to_owned());
     }
 
     /// Removes a node from this value, for a test that ends the node by itself.
-    pub fn take(&mut self, node: &str) -> Node {
+    pub fn take_node(&mut self, node: &str) -> Node {
         self.running(node);
         self.nodes.remove(node).expect("it runs").node
     }
 
     /// Cuts the network between two nodes, in both directions. The test still reaches both nodes.
-    pub fn cut(&self, a: &str, b: &str) {
+    pub fn partition(&self, a: &str, b: &str) {
         assert!(!std::ptr::eq(self.running(a), self.running(b)), "a cut needs two nodes, and got {a} twice");
         self.network.as_ref().expect("a cut needs a setup with relays").cut(a, b);
     }
@@ -131,7 +131,7 @@ impl TestCluster {
     /// Cuts the network between a node and each other running node.
     pub fn isolate(&self, node: &str) {
         for other in self.nodes.keys().filter(|other| *other != node) {
-            self.cut(node, other);
+            self.partition(node, other);
         }
     }
 
@@ -143,7 +143,7 @@ impl TestCluster {
     }
 
     fn running(&self, name: &str) -> &RunningNode {
-        self.nodes.get(name).unwrap_or_else(|| panic!("{name} does not run; the nodes are {:?}", self.names()))
+        self.nodes.get(name).unwrap_or_else(|| panic!("{name} does not run; the nodes are {:?}", self.node_names()))
     }
 
     /// Returns the running nodes that a node reaches, and the node itself.
@@ -175,7 +175,7 @@ impl TestCluster {
         }
         self.wait_until(&format!("{module} to be at rest"), |view| at_rest(view, module).map(drop)).await;
         // A node that has just started is refused for a moment, and so is a shard that moves for another reason.
-        let begin = async || self.begin_move(module, to).await.map_err(|status| status.message().to_owned());
+        let begin = async || self.start_move(module, to).await.map_err(|status| status.message().to_owned());
         let index = until(&format!("the move of {module} to {to} to begin"), begin).await.index;
         let has_ended = |view: &Cluster| match at_rest(view, module)? {
             _ if view.index < index => Err(format!("the view lacks entry {index}")),
@@ -192,7 +192,7 @@ impl TestCluster {
     ///
     /// # Errors
     /// Errors of the admin API.
-    pub async fn begin_move(&self, module: &str, to: &str) -> Result<Changed, Status> {
+    pub async fn start_move(&self, module: &str, to: &str) -> Result<Changed, Status> {
         let request = MoveRequest { module: module.to_owned(), node: to.to_owned(), ..MoveRequest::default() };
         self.any_admin().r#move(request).await.map(tonic::Response::into_inner)
     }
@@ -227,7 +227,7 @@ impl TestCluster {
     /// When the host is the only node.
     pub async fn node_without(&self, module: &str) -> String {
         let host = self.host_of(module).await;
-        self.names().into_iter().find(|name| *name != host).unwrap_or_else(|| panic!("only {host} runs"))
+        self.node_names().into_iter().find(|name| *name != host).unwrap_or_else(|| panic!("only {host} runs"))
     }
 
     /// Applies a placement document in TOML, and waits until the cluster has made each change that follows from it.
@@ -255,7 +255,7 @@ impl TestCluster {
     /// Errors of the admin API.
     pub async fn try_apply(&self, text: &str) -> Result<Changed, Status> {
         let request =
-            ApplyRequest { document: Some(document(text)), by: "tester".to_owned(), ..ApplyRequest::default() };
+            ApplyRequest { document: Some(document(text)), author: "tester".to_owned(), ..ApplyRequest::default() };
         self.any_admin().apply(request).await.map(tonic::Response::into_inner)
     }
 
@@ -277,22 +277,22 @@ impl TestCluster {
 
 /// Waits.
 impl TestCluster {
-    /// Waits until the majority's view of the cluster satisfies `look`. The error of `look` says what is missing.
-    pub async fn wait_until<T>(&self, reason: &str, look: impl Fn(&Cluster) -> Result<T, String>) -> T {
-        self.wait_until_at(self.observer(), reason, look).await
+    /// Waits until the majority's view of the cluster satisfies `check`. The error of `check` says what is missing.
+    pub async fn wait_until<T>(&self, reason: &str, check: impl Fn(&Cluster) -> Result<T, String>) -> T {
+        self.wait_until_at(self.observer(), reason, check).await
     }
 
-    /// Waits until the view of this node satisfies `look`.
+    /// Waits until the view of this node satisfies `check`.
     ///
     /// # Panics
     /// After 30 seconds. The message has the reason and the last view.
-    pub async fn wait_until_at<T>(&self, node: &str, reason: &str, look: impl Fn(&Cluster) -> Result<T, String>) -> T {
+    pub async fn wait_until_at<T>(&self, node: &str, reason: &str, check: impl Fn(&Cluster) -> Result<T, String>) -> T {
         let given_up_at = Instant::now() + LIMIT;
         let mut views = self.admin(node).watch(WatchRequest {}).await.expect("the node is watched").into_inner();
         let mut last = "no view came".to_owned();
         loop {
             match timeout_at(given_up_at, views.message()).await {
-                Ok(Ok(Some(view))) => match look(&view) {
+                Ok(Ok(Some(view))) => match check(&view) {
                     Ok(found) => return found,
                     Err(missing) => last = format!("{missing}\n{}", shown(&view)),
                 },
@@ -315,7 +315,7 @@ fn document(text: &str) -> Document {
 /// Returns a module that serves, while no part of it moves.
 fn at_rest<'a>(view: &'a Cluster, name: &str) -> Result<&'a ClusterModule, String> {
     match view::module(view, name)? {
-        module if matches!(&*module.state, "serving" | "impaired") && module.movement.is_none() => Ok(module),
+        module if matches!(&*module.state, "serving" | "impaired") && module.active_move.is_none() => Ok(module),
         module => Err(format!("{name} is {}", module.state)),
     }
 }

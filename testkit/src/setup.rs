@@ -2,11 +2,11 @@
 
 use std::{fmt, net::SocketAddr, path::Path, sync::Arc};
 
-use outpost::{App, ServiceSet, Sources, testing};
+use outpost::{App, ConfigSources, ServiceSet, testing};
 use tonic::transport::Channel;
 
 type Edit = Arc<dyn Fn(&mut App) + Send + Sync>;
-type Configure = Arc<dyn Fn(&str, &Path, Sources) -> Sources + Send + Sync>;
+type Configure = Arc<dyn Fn(&str, &Path, ConfigSources) -> ConfigSources + Send + Sync>;
 
 /// The description of a test cluster. [`nodes`] begins one, and [`Setup::start`] ends it.
 #[derive(Clone)]
@@ -40,17 +40,17 @@ pub fn nodes(count: usize) -> Setup {
     };
     setup
         .set("cluster.gossip_interval", "100ms")
-        .set("cluster.gossip_phi", "16")
-        .set("cluster.max_rebalancing", "0")
-        .set("cluster.lease", "3s")
-        .set("cluster.call_wait", "20s")
-        .set("store.url", "sqlite:{folder}/store.db")
+        .set("cluster.phi_threshold", "16")
+        .set("cluster.max_rebalance_moves", "0")
+        .set("cluster.lease_duration", "3s")
+        .set("cluster.max_call_wait", "20s")
+        .set("store.url", "sqlite:{dir}/store.db")
 }
 
 impl Setup {
     /// Changes a setting of every node, such as `modules.cart.max_lines`, or a variable of OpenTelemetry.
     ///
-    /// `{folder}` in the value stands for a temporary folder that all nodes share.
+    /// `{dir}` in the value stands for a temporary folder that all nodes share.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self = self.unset(key);
         self.settings
@@ -102,7 +102,7 @@ impl Setup {
         Self { voters, ..self }
     }
 
-    /// Connects the nodes without the relays that a [cut](crate::TestCluster::cut) needs, for measurements.
+    /// Connects the nodes without the relays that a [cut](crate::TestCluster::partition) needs, for measurements.
     pub fn without_relays(self) -> Self {
         Self { is_relayed: false, ..self }
     }
@@ -111,19 +111,19 @@ impl Setup {
     /// and the node's settings. `connect_admin` connects as an operator.
     pub fn with_trust(
         self,
-        configure: impl Fn(&str, &Path, Sources) -> Sources + Send + Sync + 'static,
+        configure: impl Fn(&str, &Path, ConfigSources) -> ConfigSources + Send + Sync + 'static,
         connect_admin: impl Fn(SocketAddr) -> Channel + Send + Sync + 'static,
     ) -> Self {
         Self { configure: Some(Arc::new(configure)), connect_admin: Arc::new(connect_admin), ..self }
     }
 
     /// Adds this setup to the settings that the cluster gives a node.
-    pub(crate) fn complete(&self, mut sources: Sources, node: &str, folder: &Path) -> Sources {
+    pub(crate) fn complete(&self, mut sources: ConfigSources, node: &str, dir: &Path) -> ConfigSources {
         if let Some(configure) = &self.configure {
-            sources = configure(node, folder, sources);
+            sources = configure(node, dir, sources);
         }
         for (key, value, _) in self.settings.iter().filter(|(.., only)| only.as_ref().is_none_or(|only| only == node)) {
-            let value = value.replace("{folder}", &folder.to_string_lossy());
+            let value = value.replace("{dir}", &dir.to_string_lossy());
             if key.starts_with("OTEL_") {
                 sources.environment.push((key.clone(), value));
             } else {

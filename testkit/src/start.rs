@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use outpost::{App, Node, Sources, StartError, testing};
+use outpost::{App, ConfigSources, Node, StartError, testing};
 use tokio::time::{Instant, sleep};
 use tracing_subscriber::EnvFilter;
 
@@ -48,7 +48,7 @@ impl Setup {
             ports: Vec::new(),
             store: TestStore::default(),
             turned: tokio::sync::watch::Sender::default(),
-            folder: tempfile::tempdir().expect("a temporary folder for the nodes' data"),
+            dir: tempfile::tempdir().expect("a temporary folder for the nodes' data"),
             setup: self,
         };
         let names: Vec<String> = (1..=count).map(|index| format!("n{index}")).collect();
@@ -115,7 +115,7 @@ impl TestCluster {
 
     /// Returns the settings of a node, for a test that starts the node by itself.
     #[must_use]
-    pub fn sources(&self, name: &str) -> Sources {
+    pub fn sources(&self, name: &str) -> ConfigSources {
         self.sources_with(name, None, &self.addresses())
     }
 
@@ -159,14 +159,14 @@ impl TestCluster {
         app
     }
 
-    fn sources_with(&self, name: &str, address: Option<SocketAddr>, seeds: &[SocketAddr]) -> Sources {
-        let sources = Sources::on_free_ports()
+    fn sources_with(&self, name: &str, address: Option<SocketAddr>, seeds: &[SocketAddr]) -> ConfigSources {
+        let sources = ConfigSources::on_free_ports()
             .set("node.name", name)
-            .set("node.data_dir", &self.folder().join(name).to_string_lossy())
+            .set("node.data_dir", &self.dir().join(name).to_string_lossy())
             .set("cluster.seeds", &list(seeds));
         let sources =
             address.iter().fold(sources, |sources, address| sources.set("cluster.listen", &address.to_string()));
-        self.setup.complete(sources, name, self.folder())
+        self.setup.complete(sources, name, self.dir())
     }
 
     fn put(&mut self, name: &str, node: Node) {

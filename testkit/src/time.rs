@@ -21,7 +21,7 @@ impl TestCluster {
         real + Duration::from_millis(*self.turned.borrow())
     }
 
-    /// Turns the clock of all nodes ahead, and waits until the cluster is [idle](TestCluster::idle). The times of a periodic
+    /// Turns the clock of all nodes ahead, and waits until the cluster is [idle](TestCluster::wait_idle). The times of a periodic
     /// reminder or of a job that it passes lead to one run, as after an outage.
     ///
     /// Reminders, jobs, the backoff of deliveries and `Context::now` follow this clock. Timeouts, leases and
@@ -40,15 +40,15 @@ impl TestCluster {
     /// assert_eq!(provider.mails(), 1);
     /// ```
     ///
-    /// To test a dead letter, lower `delivery.attempts` to 5 or less.
+    /// To test a dead letter, lower `delivery.max_attempts` to 5 or less.
     ///
     /// # Panics
-    /// It panics as [`TestCluster::idle`] does.
+    /// It panics as [`TestCluster::wait_idle`] does.
     pub async fn advance(&self, time: Duration) {
         // A new job must know the time before the turn.
-        self.idle().await;
+        self.wait_idle().await;
         self.turned.send_modify(|turned| *turned += time.as_millis() as u64);
-        self.idle().await;
+        self.wait_idle().await;
     }
 
     /// Waits until no event, one-way call, reminder or job is running or due within a second.
@@ -59,7 +59,7 @@ impl TestCluster {
     /// # Panics
     /// After 30 seconds, with the work that is left and its last error. A receiver that hangs or is missing ends like that,
     /// since its call is always running or due.
-    pub async fn idle(&self) {
+    pub async fn wait_idle(&self) {
         // One look is not of one moment, so work may pass from a node that is asked later to one that was asked before. Two
         // looks with the same count of deliveries rule that out (F. Mattern: Algorithms for distributed termination
         // detection, 1987).

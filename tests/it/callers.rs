@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use outpost::{App, BoxError, Context, Module, Node, Sources};
+use outpost::{App, BoxError, ConfigSources, Context, Module, Node};
 use outpost_testkit::until;
 use outpost_tests::{
     Obedient, app,
@@ -32,8 +32,8 @@ fn ask() -> Ask {
     Ask { deed: Deed::TellClient.into(), ..Ask::default() }
 }
 
-fn text(answer: Result<Response<Answer>, Status>) -> Result<String, Status> {
-    answer.map(|answer| answer.into_inner().text)
+fn text(response: Result<Response<Answer>, Status>) -> Result<String, Status> {
+    response.map(|response| response.into_inner().text)
 }
 
 /// The code of an error, and its reason.
@@ -47,8 +47,8 @@ fn is_of_no_use(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    told(&answer.unwrap_err())
+fn refused<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
+    told(&response.unwrap_err())
 }
 
 fn bearing(channel: Channel, token: &str) -> InterceptedService<Channel, Bearer> {
@@ -57,20 +57,20 @@ fn bearing(channel: Channel, token: &str) -> InterceptedService<Channel, Bearer>
 
 /// A folder with a policy and the keys of an issuer, and the settings that name them.
 struct Files {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     issuer: TokenIssuer,
 }
 
 impl Files {
     fn new(policy: &str) -> Self {
-        let this = Self { folder: tempfile::tempdir().unwrap(), issuer: TokenIssuer::new("first") };
+        let this = Self { dir: tempfile::tempdir().unwrap(), issuer: TokenIssuer::new("first") };
         this.put("policy.toml", policy);
         this.put("keys.json", &key_set(&[&this.issuer]));
         this
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn put(&self, name: &str, content: &str) {
@@ -79,10 +79,10 @@ impl Files {
 
     fn settings(&self) -> Vec<(&'static str, String)> {
         vec![
-            ("callers.policy", self.path("policy.toml")),
-            ("callers.tokens.keys", self.path("keys.json")),
-            ("callers.tokens.issuer", ISSUER.to_owned()),
-            ("callers.tokens.audiences", format!("[\"{AUDIENCE}\"]")),
+            ("auth.policy", self.path("policy.toml")),
+            ("auth.jwt.keys", self.path("keys.json")),
+            ("auth.jwt.issuer", ISSUER.to_owned()),
+            ("auth.jwt.audiences", format!("[\"{AUDIENCE}\"]")),
         ]
     }
 
@@ -99,7 +99,8 @@ impl Files {
 
     async fn node(&self, app: App) -> Node {
         let settings = self.settings();
-        let sources = settings.iter().fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
+        let sources =
+            settings.iter().fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
         app.start(&sources).await.unwrap()
     }
 }
@@ -114,7 +115,7 @@ async fn client_identity_follows_its_call_across_nodes() {
     let files = Files::new("");
     let cluster = files.apart().await;
     let token = files.issuer.token("alice", "orders refunds", 600);
-    for name in cluster.names() {
+    for name in cluster.node_names() {
         let known = || bearing(cluster.client(&name), &token);
         let alice = "token alice (orders refunds)";
         assert_eq!(text(KindsClient::new(known()).unary(ask()).await).unwrap(), alice);
@@ -151,7 +152,7 @@ async fn forged_identity_metadata_of_a_client_is_ignored() {
         metadata.insert("outpost-hops", "1".parse().unwrap());
         metadata.insert("outpost-chain", "ffffffffffffffffffffffffffffffff".parse().unwrap());
     };
-    for name in cluster.names() {
+    for name in cluster.node_names() {
         let mut request = Request::new(ask());
         forged(request.metadata_mut());
         assert_eq!(text(KindsClient::new(cluster.client(&name)).unary(request).await).unwrap(), "nobody");
@@ -183,7 +184,7 @@ async fn a_policy_says_which_clients_may_call_a_method() {
     assert_eq!(refused(nobody().unary(ask()).await), unauthenticated);
     assert_eq!(refused(nobody().server_stream(ask()).await), unauthenticated);
     assert!(known("alice", "").unary(ask()).await.is_ok());
-    let denied = (Code::PermissionDenied, "not-for-clients".to_owned());
+    let denied = (Code::PermissionDenied, "client-denied".to_owned());
     assert_eq!(refused(known("alice", "other").server_stream(ask()).await), denied);
     assert!(known("alice", "other streams").server_stream(ask()).await.is_ok());
     // What a client may not call, a module that it may call may call for it.
@@ -195,7 +196,7 @@ async fn a_policy_says_which_clients_may_call_a_method() {
         "nonsense".to_owned(),
     ] {
         let bad = RelayClient::new(bearing(plain(&node), &token)).unary(ask()).await;
-        assert_eq!(refused(bad), (Code::Unauthenticated, "bad-token".to_owned()));
+        assert_eq!(refused(bad), (Code::Unauthenticated, "invalid-token".to_owned()));
     }
 }
 
@@ -206,13 +207,13 @@ async fn token_keys_and_policy_reload_without_restart() {
     let node = files.node(app(Obedient::default())).await;
     let second = TokenIssuer::new("second");
     let call = async |token: &str| {
-        let answer = KindsClient::new(bearing(plain(&node), token)).unary(ask()).await;
-        answer.map(drop).map_err(|status| told(&status))
+        let response = KindsClient::new(bearing(plain(&node), token)).unary(ask()).await;
+        response.map(drop).map_err(|status| told(&status))
     };
     let old = files.issuer.token("alice", "", 600);
     let new = second.token("alice", "", 600);
     assert_eq!(call(&old).await, Ok(()));
-    assert_eq!(call(&new).await, Err((Code::Unauthenticated, "bad-token".to_owned())));
+    assert_eq!(call(&new).await, Err((Code::Unauthenticated, "invalid-token".to_owned())));
     files.put("keys.json", &key_set(&[&files.issuer, &second]));
     until("the new key", async || call(&new).await.map_err(|told| format!("{told:?}"))).await;
     assert_eq!(call(&old).await, Ok(()), "both are believed");
@@ -246,9 +247,9 @@ async fn a_policy_says_which_modules_may_call_a_method() {
         if apart {
             cluster.move_module("relay", &cluster.node_without("relay").await).await;
         }
-        for name in cluster.names() {
-            let answer = RelayClient::new(cluster.client(&name)).unary(ask()).await;
-            assert_eq!(refused(answer), (Code::PermissionDenied, String::new()), "as `relay` hands it on");
+        for name in cluster.node_names() {
+            let response = RelayClient::new(cluster.client(&name)).unary(ask()).await;
+            assert_eq!(refused(response), (Code::PermissionDenied, String::new()), "as `relay` hands it on");
             assert!(KindsClient::new(cluster.client(&name)).unary(ask()).await.is_ok(), "clients are not spoken of");
             let handle: KindsHandle = cluster.handle(&name);
             assert!(handle.unary(ask()).await.is_ok(), "the program itself");
@@ -262,8 +263,8 @@ struct ByChannel(KindsClient<outpost::Channel>);
 #[tonic::async_trait]
 impl Relay for ByChannel {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
-        let answer = self.0.clone().unary(request.into_inner()).await;
-        answer.map_err(|status| Status::new(status.code(), status.message()))
+        let response = self.0.clone().unary(request.into_inner()).await;
+        response.map_err(|status| Status::new(status.code(), status.message()))
     }
 }
 
@@ -281,13 +282,13 @@ fn by_channel(declares: bool) -> App {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn module_may_call_only_its_declared_dependencies() {
     for (declares, mode, served) in [(true, "enforce", true), (false, "enforce", false), (false, "audit", true)] {
-        let cluster = nodes(2).set("callers.mode", mode).start(move || by_channel(declares)).await;
+        let cluster = nodes(2).set("auth.mode", mode).start(move || by_channel(declares)).await;
         for apart in [false, true] {
             if apart {
                 cluster.move_module("relay", &cluster.node_without("relay").await).await;
             }
-            let answer = RelayClient::new(cluster.client("n1")).unary(ask()).await;
-            match answer {
+            let response = RelayClient::new(cluster.client("n1")).unary(ask()).await;
+            match response {
                 Ok(_) => assert!(served, "{declares} {mode}"),
                 Err(status) => {
                     assert!(!served && status.code() == Code::PermissionDenied, "{declares} {mode} {status:?}");
@@ -308,14 +309,14 @@ async fn a_client_is_known_by_its_certificate() {
     let tls = [
         ("ingress.tls.certificate", server.certificate.display().to_string()),
         ("ingress.tls.key", server.key.display().to_string()),
-        ("ingress.tls.client_authorities", authorities.display().to_string()),
+        ("ingress.tls.client_ca", authorities.display().to_string()),
     ];
     let stranger = Authority::new();
     let web = "spiffe://example.org/web/7";
     let other = "spiffe://example.org/batch";
     for required in [false, true] {
         let settings = files.settings().into_iter().chain(tls.clone());
-        let sources = settings.fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, &value));
+        let sources = settings.fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, &value));
         let sources = sources.set("ingress.tls.client_certificates", if required { "required" } else { "optional" });
         let node = app(Obedient::default()).start(&sources).await.unwrap();
         let connect = |shown: Option<(String, String)>| {
@@ -332,7 +333,7 @@ async fn a_client_is_known_by_its_certificate() {
         assert_eq!(call(good.clone()).await.unwrap(), format!("certificate {web}"));
         let both = KindsClient::new(bearing(good, &files.issuer.token("alice", "a", 600))).unary(ask()).await;
         assert_eq!(text(both).unwrap(), format!("certificate {web}, token alice (a)"));
-        let denied = (Code::PermissionDenied, "not-for-clients".to_owned());
+        let denied = (Code::PermissionDenied, "client-denied".to_owned());
         assert_eq!(refused(call(connect(Some(authority.issue(other, Kind::Good)))).await), denied);
         let nobody = call(connect(None)).await.unwrap_err();
         match required {
@@ -358,8 +359,8 @@ async fn deduplicated_answer_goes_only_to_the_same_client() {
         let token = files.issuer.token(subject, scopes, 600);
         let mut request = Request::new(Work { text: "pay".to_owned(), ..Work::default() });
         request.metadata_mut().insert("outpost-call-id", "order-1".parse().unwrap());
-        let answer = DeliveriesClient::new(bearing(cluster.client(node), &token)).dedupe(request).await;
-        answer.unwrap().into_inner().run
+        let response = DeliveriesClient::new(bearing(cluster.client(node), &token)).dedupe(request).await;
+        response.unwrap().into_inner().run
     };
     let home = cluster.host_of("deliveries").await;
     let other = cluster.node_without("deliveries").await;
@@ -377,19 +378,19 @@ async fn deduplicated_answer_goes_only_to_the_same_client() {
 async fn clients_that_share_a_connection_are_told_apart() {
     let files = Files::new("");
     let cluster = files.apart().await;
-    for name in cluster.names() {
+    for name in cluster.node_names() {
         let shared = cluster.client(&name);
         let calls = (0..400).map(|number| {
             let subject = format!("client-{}", number % 7);
             let token = files.issuer.token(&subject, "", 600);
             let known = bearing(shared.clone(), &token);
             async move {
-                let answer = match number % 2 {
+                let response = match number % 2 {
                     0 => text(KindsClient::new(known).unary(ask()).await),
                     _ => text(RelayClient::new(known).unary(ask()).await),
                 };
                 let through = if number % 2 == 0 { "" } else { ", through relay" };
-                assert_eq!(answer.unwrap(), format!("token {subject} (){through}"));
+                assert_eq!(response.unwrap(), format!("token {subject} (){through}"));
             }
         });
         futures_util::future::join_all(calls).await;
@@ -401,10 +402,10 @@ async fn expired_client_certificate_admits_no_new_call() {
     let authority = Authority::new();
     let server = authority.server_files();
     let authorities = authority.write("clients.pem", authority.pem());
-    let sources = Sources::on_free_ports()
+    let sources = ConfigSources::on_free_ports()
         .set("ingress.tls.certificate", &server.certificate.display().to_string())
         .set("ingress.tls.key", &server.key.display().to_string())
-        .set("ingress.tls.client_authorities", &authorities.display().to_string());
+        .set("ingress.tls.client_ca", &authorities.display().to_string());
     let node = app(Obedient::default()).start(&sources).await.unwrap();
     let (certificate, key) = authority.issue("spiffe://example.org/web", Kind::Brief);
     let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
@@ -415,7 +416,7 @@ async fn expired_client_certificate_admits_no_new_call() {
     // What has begun may end.
     let (asks, requests) = tokio::sync::mpsc::channel(1);
     let open = client.bidi(tokio_stream::wrappers::ReceiverStream::new(requests)).await.unwrap();
-    let mut answers = open.into_inner();
+    let mut responses = open.into_inner();
     assert_eq!(text(client.unary(ask()).await).unwrap(), "certificate spiffe://example.org/web");
     let over = async || match text(client.clone().unary(ask()).await) {
         Ok(_) => Err("it is served".to_owned()),
@@ -425,7 +426,7 @@ async fn expired_client_certificate_admits_no_new_call() {
     };
     until("the end of the certificate", over).await;
     asks.send(ask()).await.unwrap();
-    assert_eq!(answers.message().await.unwrap().unwrap().text, "certificate spiffe://example.org/web");
+    assert_eq!(responses.message().await.unwrap().unwrap().text, "certificate spiffe://example.org/web");
 }
 
 /// New connections of it are refused, and one that is open takes no more calls.
@@ -434,12 +435,12 @@ async fn a_client_that_is_revoked_is_shut_out() {
     let authority = Authority::new();
     let server = authority.server_files();
     let authorities = authority.write("clients.pem", authority.pem());
-    let lists = authority.write("revocations.pem", &authority.revocations(&[]));
-    let sources = Sources::on_free_ports()
+    let lists = authority.write("crl.pem", &authority.revocations(&[]));
+    let sources = ConfigSources::on_free_ports()
         .set("ingress.tls.certificate", &server.certificate.display().to_string())
         .set("ingress.tls.key", &server.key.display().to_string())
-        .set("ingress.tls.client_authorities", &authorities.display().to_string())
-        .set("ingress.tls.client_revocations", &lists.display().to_string());
+        .set("ingress.tls.client_ca", &authorities.display().to_string())
+        .set("ingress.tls.client_crl", &lists.display().to_string());
     let node = app(Obedient::default()).start(&sources).await.unwrap();
     let connect = |(certificate, key): (String, String)| {
         let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem()));
@@ -452,7 +453,7 @@ async fn a_client_that_is_revoked_is_shut_out() {
     let [mut of_web, mut of_batch] = [&web, &batch].map(|uri| connect(authority.issue(uri, Kind::Good)));
     assert_eq!(text(of_web.unary(ask()).await).unwrap(), format!("certificate {web}"));
     assert_eq!(text(of_batch.unary(ask()).await).unwrap(), format!("certificate {batch}"));
-    authority.write("revocations.pem", &authority.revocations(&[web]));
+    authority.write("crl.pem", &authority.revocations(&[web]));
     until("the client to be shut out", async || match text(of_web.clone().unary(ask()).await) {
         Ok(_) => Err("it is served".to_owned()),
         // It has connected again.
@@ -482,13 +483,14 @@ async fn unusable_caller_settings_are_refused_at_start() {
             .collect()
     };
     for (settings, part) in [
-        (tls.to_vec(), "`ingress.tls.client_authorities`"),
-        (changed("callers.tokens.issuer", ""), "`callers.tokens.issuer"),
-        (changed("callers.tokens.audiences", "[]"), "`callers.tokens.audiences"),
-        (changed("callers.tokens.keys", "/dev/null"), "JWK Set"),
-        (changed("callers.policy", "/none"), "`callers.policy`"),
+        (tls.to_vec(), "`ingress.tls.client_ca`"),
+        (changed("auth.jwt.issuer", ""), "`auth.jwt.issuer"),
+        (changed("auth.jwt.audiences", "[]"), "`auth.jwt.audiences"),
+        (changed("auth.jwt.keys", "/dev/null"), "JWK Set"),
+        (changed("auth.policy", "/none"), "`auth.policy`"),
     ] {
-        let sources = settings.iter().fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
+        let sources =
+            settings.iter().fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
         let error = app(Obedient::default()).start(&sources).await.unwrap_err().to_string();
         assert!(error.contains(part), "{part} in {error}");
     }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Module, Node, Sources, StartError};
+use outpost::{App, BoxError, ConfigSources, Module, Node, StartError};
 use outpost_tests::v1::{
     Answer, Ask, KindsHandle, RelayHandle,
     kinds_client::KindsClient,
@@ -19,14 +19,14 @@ use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 async fn start(app: App) -> Node {
-    app.start(&Sources::on_free_ports()).await.unwrap()
+    app.start(&ConfigSources::on_free_ports()).await.unwrap()
 }
 
 /// Asks itself, without an end.
-struct Circle(RelayHandle);
+struct Cycle(RelayHandle);
 
 #[tonic::async_trait]
-impl Relay for Circle {
+impl Relay for Cycle {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         self.0.unary(request.into_inner()).await
     }
@@ -34,7 +34,7 @@ impl Relay for Circle {
 
 #[tokio::test]
 async fn circular_call_ends_at_the_depth_limit() {
-    let factory = |relay: RelayHandle| async move { Ok::<_, BoxError>(RelayServer::new(Circle(relay))) };
+    let factory = |relay: RelayHandle| async move { Ok::<_, BoxError>(RelayServer::new(Cycle(relay))) };
     let node = start(App::new("circle", "1").module("circle", factory)).await;
     let direct = node.handle::<RelayHandle>().unwrap().unary(Ask::default()).await.unwrap_err();
     let wire = RelayClient::new(node.channel()).unary(Ask::default()).await.unwrap_err();
@@ -179,8 +179,8 @@ async fn request_stream_ends_with_call_even_if_module_keeps_it() {
     let (_asks, requests) = open();
     let mut request = Request::new(requests);
     request.metadata_mut().insert("grpc-timeout", "50m".parse().unwrap());
-    let mut answers = client.bidi(request).await.unwrap().into_inner();
-    assert_eq!(answers.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
+    let mut responses = client.bidi(request).await.unwrap().into_inner();
+    assert_eq!(responses.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
     ended(&mut has_ended, "a client on a socket").await;
 }
 
@@ -192,9 +192,9 @@ async fn a_deadline_holds_while_the_module_starts() {
         let status = relay.unary(request).await.unwrap_err();
         Err::<KindsServer<Forgetful>, BoxError>(format!("the call ended with {:?}", status.code()).into())
     };
-    let hangs = || std::future::pending::<Result<RelayServer<Circle>, BoxError>>();
+    let hangs = || std::future::pending::<Result<RelayServer<Cycle>, BoxError>>();
     let app = App::new("waits", "1").module("waits", waits).module("hangs", hangs);
-    let error = app.start(&Sources::on_free_ports()).await.unwrap_err();
+    let error = app.start(&ConfigSources::on_free_ports()).await.unwrap_err();
     assert!(matches!(&error, StartError::Factory { .. }), "{error}");
     assert!(error.to_string().contains("DeadlineExceeded"), "{error}");
 }

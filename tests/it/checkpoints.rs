@@ -67,10 +67,10 @@ async fn shown(cluster: &TestCluster, fact: impl Fn(&ClusterModule) -> bool) -> 
 
 /// Stops both nodes while `n2` has the module, and starts only `n1`, which is the one voter.
 async fn stop_all_and_start_without_the_owner() -> TestCluster {
-    let mut cluster = start(nodes(2).set("cluster.lease", "2s"), SELDOM).await;
+    let mut cluster = start(nodes(2).set("cluster.lease_duration", "2s"), SELDOM).await;
     cluster.move_module("reviews", "n2").await;
     call(&cluster, "n1", "4.5").await;
-    let stopped = join_all(["n1", "n2"].map(|node| cluster.take(node).stop())).await;
+    let stopped = join_all(["n1", "n2"].map(|node| cluster.take_node(node).stop())).await;
     assert_eq!(stopped, [StopReport::default(); 2]);
     cluster.restart("n1").await;
     // While the lease of n2 may last, that is the first reason.
@@ -85,16 +85,16 @@ async fn stop_all_and_start_without_the_owner() -> TestCluster {
 async fn module_waits_for_the_disk_with_its_newest_checkpoint() {
     let mut cluster = stop_all_and_start_without_the_owner().await;
     cluster.restart("n2").await;
-    assert_eq!(shown(&cluster, |it| it.state == "serving").await.lost, None);
+    assert_eq!(shown(&cluster, |it| it.state == "serving").await.state_loss, None);
     assert_eq!(call(&cluster, "n1", "").await, "4.5");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operator_gives_up_a_checkpoint_and_the_loss_is_told() {
     let cluster = stop_all_and_start_without_the_owner().await;
-    let request = DrainRequest { node: "n2".to_owned(), lose_state: true, ..DrainRequest::default() };
+    let request = DrainRequest { node: "n2".to_owned(), discard_state: true, ..DrainRequest::default() };
     cluster.any_admin().drain(request).await.unwrap();
-    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
     assert!(lost.starts_with("what it had on n2 is lost") && lost.contains("from an earlier checkpoint"), "{lost}");
     assert_eq!(call(&cluster, "n1", "").await, "0");
 }
@@ -106,27 +106,27 @@ async fn report_of_a_loss_follows_from_what_was_read() {
     cluster.stop("n1").await;
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "4.5");
-    assert_eq!(shown(&cluster, |it| it.state == "serving").await.lost, None);
+    assert_eq!(shown(&cluster, |it| it.state == "serving").await.state_loss, None);
 
     cluster.stop("n1").await;
-    let store = rusqlite::Connection::open(cluster.folder().join("n1/store.db")).unwrap();
+    let store = rusqlite::Connection::open(cluster.dir().join("n1/store.db")).unwrap();
     store.execute("DELETE FROM outpost_checkpoints", ()).unwrap();
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "0");
-    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
     assert!(lost.ends_with("it goes on from nothing"), "{lost}");
 }
 
 #[tokio::test]
 async fn checkpoints_of_an_earlier_cluster_are_named() {
-    let setup = nodes(1).set("checkpoints.url", "file://{folder}/checkpoints");
+    let setup = nodes(1).set("checkpoints.url", "file://{dir}/checkpoints");
     let mut cluster = start(setup, SELDOM).await;
     let earlier = cluster.view_at("n1").await.id;
     cluster.stop("n1").await;
-    fs::remove_dir_all(cluster.folder().join("n1")).unwrap();
+    fs::remove_dir_all(cluster.dir().join("n1")).unwrap();
     cluster.restart("n1").await;
     call(&cluster, "n1", "").await;
-    let lost = shown(&cluster, |it| it.state == "serving").await.lost.unwrap().text;
+    let lost = shown(&cluster, |it| it.state == "serving").await.state_loss.unwrap().text;
     assert!(lost.contains(&format!("belong to cluster {earlier}")), "{lost}");
 }
 
@@ -149,40 +149,40 @@ async fn nan_fails_its_checkpoints_in_plain_sight_and_keeps_the_last_good_one() 
     call(&cluster, "n1", "NaN").await;
     let impaired = shown(&cluster, |it| it.state == "impaired").await;
     assert_eq!(impaired.impaired_by, ["checkpoint"]);
-    assert!(impaired.troubles[0].ends_with("NaN is no number of JSON, in field `mean`"), "{impaired:?}");
+    assert!(impaired.runtime_problems[0].ends_with("NaN is no number of JSON, in field `mean`"), "{impaired:?}");
     metric_is(&cluster, PROBLEMS, 1.0..=1.0).await;
 
     call(&cluster, "n1", "4.5").await;
-    shown(&cluster, |it| it.state == "serving" && it.troubles.is_empty()).await;
+    shown(&cluster, |it| it.state == "serving" && it.runtime_problems.is_empty()).await;
     metric_is(&cluster, PROBLEMS, 0.0..=0.0).await;
     until("both events", async || {
         let mut kinds: Vec<String> = cluster.events("reviews").await.into_iter().map(|(kind, _)| kind).collect();
         kinds.retain(|kind| kind.starts_with("problem-"));
-        (kinds == ["problem-began", "problem-ended"]).then_some(()).ok_or(format!("{kinds:?}"))
+        (kinds == ["problem-started", "problem-resolved"]).then_some(()).ok_or(format!("{kinds:?}"))
     })
     .await;
 
     call(&cluster, "n1", "NaN").await;
     metric_is(&cluster, AGE, 0.5..=60.0).await;
     metric_is(&cluster, FAILURES, 3.0..=f64::MAX).await;
-    shown(&cluster, |it| it.troubles.concat().contains("checkpoints fail, and the last good one is ")).await;
+    shown(&cluster, |it| it.runtime_problems.concat().contains("checkpoints fail, and the last good one is ")).await;
     assert_eq!(cluster.stop("n1").await.states_lost, 1);
     cluster.restart("n1").await;
     assert_eq!(call(&cluster, "n1", "").await, "4.5");
-    assert!(shown(&cluster, |it| it.state == "serving").await.lost.is_some());
+    assert!(shown(&cluster, |it| it.state == "serving").await.state_loss.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
     const LIMIT: Duration = Duration::from_secs(30);
-    let folder = tempfile::tempdir().unwrap();
-    let url = format!("checkpoints.url=file://{}", folder.path().display());
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("checkpoints.url=file://{}", dir.path().display());
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 1, &[&url]);
     fleet.node_mut(0).wrapper.extend(["env", "TEST_APP=checkpointed"].map(str::to_owned));
     fleet.start(0);
     let id = fleet.until(0, "the module to serve", LIMIT, all_served).await.id;
     // Root may write to any folder, but nobody to one that is a file. A checkpoint may make the folder again meanwhile.
-    let of_cluster: PathBuf = folder.path().join(id);
+    let of_cluster: PathBuf = dir.path().join(id);
     until("a file in the place of the folder", async || {
         let _ = fs::remove_dir_all(&of_cluster);
         fs::write(&of_cluster, "").map_err(|error| error.to_string())
@@ -191,7 +191,7 @@ async fn store_that_takes_nothing_shows_and_the_stop_exits_with_7() {
     let append = AppendRequest { id: "one".to_owned(), take_ms: 0 };
     within("a call", StoreClient::new(fleet.node(0).channel()).append(append)).await.unwrap();
     let view = fleet.until(0, "the problem", LIMIT, |view| view.modules[0].state == "impaired").await;
-    let trouble = &view.modules[0].troubles[0];
+    let trouble = &view.modules[0].runtime_problems[0];
     assert!(trouble.contains("a write to the store has failed") && trouble.contains("Not a directory"), "{trouble}");
     fleet.terminate(0);
     assert_eq!(fleet.ended(0, LIMIT).await.code(), Some(7), "{}", fleet.node(0).log());

@@ -13,11 +13,11 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Failure, Module, Sources, StateClass};
+use outpost::{App, BoxError, ConfigSources, Context, Module, NodeFailure, StateClass};
 use outpost_proto::{
     admin::v1::{
-        self as admin, ApplyRequest, CordonRequest, Document, DrainRequest, ExplainRequest, ForgetRequest,
-        HistoryRequest, MoveRequest, PinRequest, PlanRequest, RollbackRequest, ScaleRequest, UnpinRequest,
+        self as admin, ApplyRequest, CordonRequest, Document, DrainRequest, ExplainRequest, HistoryRequest,
+        MoveRequest, PinRequest, PlanRequest, RemoveNodeRequest, RollbackRequest, ScaleRequest, UnpinRequest,
     },
     keys::metadata as keys,
 };
@@ -60,9 +60,9 @@ fn asked_to(deed: Deed) -> Ask {
 }
 
 /// The node that answers a client of another one.
-async fn answered_by(cluster: &TestCluster, client_of: &str) -> Result<String, Status> {
-    let answer = KindsClient::new(cluster.client(client_of)).unary(ask("")).await?;
-    Ok(answer.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned())
+async fn served_by(cluster: &TestCluster, client_of: &str) -> Result<String, Status> {
+    let response = KindsClient::new(cluster.client(client_of)).unary(ask("")).await?;
+    Ok(response.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned())
 }
 
 fn outcome(status: &Status) -> Option<&str> {
@@ -70,9 +70,9 @@ fn outcome(status: &Status) -> Option<&str> {
 }
 
 fn assert_once(report: &Report, book: &Book) {
-    report.assert_all_answered();
+    report.assert_all_responded();
     assert_eq!(book.executed_twice(), Vec::<String>::new());
-    let lost: Vec<_> = report.answered.iter().filter(|call| book.executed(call) != 1).collect();
+    let lost: Vec<_> = report.responded.iter().filter(|call| book.executed(call) != 1).collect();
     assert!(lost.is_empty(), "answered, and not executed: {lost:?}");
 }
 
@@ -84,8 +84,8 @@ async fn a_module_answers_at_every_node_wherever_it_is() {
     cluster.move_module("kinds", "n2").await;
     cluster.move_module("relay", "n3").await;
     cluster.host_of("kinds").await;
-    for node in cluster.names() {
-        assert_eq!(answered_by(&cluster, &node).await.unwrap(), "n2");
+    for node in cluster.node_names() {
+        assert_eq!(served_by(&cluster, &node).await.unwrap(), "n2");
         RelayClient::new(cluster.client(&node)).unary(ask(&node)).await.unwrap();
         cluster.handle::<KindsHandle>(&node).unary(ask("")).await.unwrap();
         cluster.handle::<RelayHandle>(&node).unary(ask("")).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_module_answers_at_every_node_wherever_it_is() {
 #[ignore = "slow"]
 async fn no_call_fails_or_runs_twice_during_a_hundred_moves() {
     let (cluster, book) = witnessed(nodes(3)).await;
-    let names = cluster.names();
+    let names = cluster.node_names();
     let load = Load::start(&cluster, &names);
     let mut owners = vec![cluster.host_of("kinds").await];
     for round in 1..=100 {
@@ -128,14 +128,14 @@ async fn open_stream_finishes_at_old_node_after_a_move() {
     let (asks, open) = mpsc::channel(1);
     let asked = ReceiverStream::new(open);
     let mut client = KindsClient::new(cluster.client("n2"));
-    let mut answers = client.bidi(asked).await.unwrap().into_inner();
+    let mut responses = client.bidi(asked).await.unwrap().into_inner();
     asks.send(ask("before")).await.unwrap();
-    assert_eq!(answers.message().await.unwrap().unwrap().text, "before");
+    assert_eq!(responses.message().await.unwrap().unwrap().text, "before");
     cluster.move_module("kinds", &cluster.node_without("kinds").await).await;
     asks.send(ask("after")).await.unwrap();
-    assert_eq!(answers.message().await.unwrap().unwrap().text, "after", "{home} serves it to its end");
+    assert_eq!(responses.message().await.unwrap().unwrap().text, "after", "{home} serves it to its end");
     drop(asks);
-    assert!(answers.message().await.unwrap().is_none());
+    assert!(responses.message().await.unwrap().is_none());
 }
 
 /// What a node does that is sent a call for a module which it does not have.
@@ -151,9 +151,12 @@ async fn call_by_stale_route_is_forwarded_within_hop_limit() {
         request.metadata_mut().insert(keys::EPOCH, epoch.parse().unwrap());
         node.unary(request).await
     };
-    let answer = by_route("1", "1").await.unwrap();
-    assert_eq!(answer.metadata().get(SERVED_BY).unwrap(), "n2");
-    assert!(answer.metadata().get(keys::MOVED).unwrap().to_str().unwrap().ends_with(" n2"), "the sender learns of it");
+    let response = by_route("1", "1").await.unwrap();
+    assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "n2");
+    assert!(
+        response.metadata().get(keys::MOVED).unwrap().to_str().unwrap().ends_with(" n2"),
+        "the sender learns of it"
+    );
     for (hops, epoch) in [("3", "1"), ("1", "1000000")] {
         let status = by_route(hops, epoch).await.unwrap_err();
         assert_eq!((status.code(), outcome(&status)), (Code::Unavailable, Some("not-executed")), "{status:?}");
@@ -162,7 +165,7 @@ async fn call_by_stale_route_is_forwarded_within_hop_limit() {
 
 #[tokio::test]
 async fn call_to_lost_module_waits_then_fails_as_not_executed() {
-    let setup = nodes(2).set("cluster.call_wait", "1s").set("cluster.max_waiting_calls", "4");
+    let setup = nodes(2).set("cluster.max_call_wait", "1s").set("cluster.max_waiting_calls", "4");
     let (mut cluster, book) = witnessed(setup).await;
     cluster.move_module("kinds", "n2").await;
     cluster.host_of("kinds").await;
@@ -194,7 +197,7 @@ async fn call_to_lost_module_waits_then_fails_as_not_executed() {
 #[tokio::test]
 async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
     const EACH: usize = 60 << 10;
-    let setup = nodes(2).set("cluster.call_wait", "2s").set("cluster.max_waiting_bytes", "1500KiB");
+    let setup = nodes(2).set("cluster.max_call_wait", "2s").set("cluster.max_waiting_bytes", "1500KiB");
     let mut cluster = setup.start(outpost_tests::fleet).await;
     cluster.move_module("kinds", "n2").await;
     cluster.kill("n2");
@@ -218,13 +221,13 @@ async fn waiting_calls_are_limited_in_bytes_and_block_no_others() {
 
 #[tokio::test]
 async fn waiting_call_is_answered_when_its_module_returns() {
-    let (mut cluster, book) = witnessed(nodes(2).set("cluster.call_wait", "20s")).await;
+    let (mut cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
     cluster.move_module("kinds", "n2").await;
     cluster.host_of("kinds").await;
     cluster.kill("n2");
     let handle: KindsHandle = cluster.handle("n1");
-    let (answer, ()) = tokio::join!(handle.unary(ask("patient")), cluster.restart("n2"));
-    assert_eq!(answer.unwrap().metadata().get(SERVED_BY).unwrap(), "n2");
+    let (response, ()) = tokio::join!(handle.unary(ask("patient")), cluster.restart("n2"));
+    assert_eq!(response.unwrap().metadata().get(SERVED_BY).unwrap(), "n2");
     assert_eq!(book.executed("patient"), 1);
 }
 
@@ -248,7 +251,7 @@ async fn take_over_skips_node_whose_factory_fails_and_says_why() {
         };
         App::new("frail", "1.0.0").add(Module::new("frail", factory).public().stateless())
     };
-    let mut cluster = nodes(3).voters(3).set("cluster.lease", "2s").start_each(app).await;
+    let mut cluster = nodes(3).voters(3).set("cluster.lease_duration", "2s").start_each(app).await;
     let home = cluster.host_of("frail").await;
     arm.store(true, Ordering::SeqCst);
     cluster.kill(&home);
@@ -321,9 +324,9 @@ async fn small_remote_call_by_handle_bypasses_http() {
     let mut request = Request::new(Ask { payload: vec![1; 30_000], ..ask("") });
     request.metadata_mut().insert("mine", "kept".parse().unwrap());
     request.set_timeout(Duration::from_secs(60));
-    let answer = handle.unary(request).await.unwrap();
-    assert_eq!((&*answer.get_ref().text, answer.get_ref().payload.len()), ("short", 30_000));
-    assert_eq!(answer.metadata().get("mine").unwrap(), "kept");
+    let response = handle.unary(request).await.unwrap();
+    assert_eq!((&*response.get_ref().text, response.get_ref().payload.len()), ("short", 30_000));
+    assert_eq!(response.metadata().get("mine").unwrap(), "kept");
     let large = handle.unary(Ask { payload: vec![1; 40_000], ..ask("") }).await.unwrap();
     assert_eq!((&*large.get_ref().text, large.get_ref().payload.len()), ("http", 40_000));
     let failed = handle.unary(asked_to(Deed::Fail)).await.unwrap_err();
@@ -353,7 +356,7 @@ fn strict(_: &str) -> App {
 async fn client_cannot_forge_metadata_of_nodes() {
     let cluster = nodes(2).start_each(strict).await;
     cluster.host_of("kinds").await;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let mut request = ask("").into_request();
         for (key, value) in [
             (keys::HOPS, "3"),
@@ -364,8 +367,8 @@ async fn client_cannot_forge_metadata_of_nodes() {
         ] {
             request.metadata_mut().insert(key, value.parse().unwrap());
         }
-        let answer = KindsClient::new(cluster.client(&node)).unary(request).await.unwrap();
-        let told: Vec<_> = answer.metadata().keys().map(|key| format!("{key:?}")).collect();
+        let response = KindsClient::new(cluster.client(&node)).unary(request).await.unwrap();
+        let told: Vec<_> = response.metadata().keys().map(|key| format!("{key:?}")).collect();
         assert!(!told.iter().any(|key| key.contains(keys::PREFIX)), "a client is told {told:?}");
     }
 }
@@ -376,7 +379,7 @@ async fn client_cannot_forge_metadata_of_nodes() {
 async fn outcome_of_inner_call_is_not_reported_for_outer_call() {
     let cluster = nodes(2).start(|| outpost_tests::app(Obedient::default())).await;
     cluster.host_of("relay").await;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let kinds = KindsClient::new(cluster.client(&node)).unary(asked_to(Deed::Panic)).await.unwrap_err();
         assert_eq!(outcome(&kinds), Some("unknown"), "{kinds:?}");
         let client = RelayClient::new(cluster.client(&node)).unary(asked_to(Deed::Panic)).await.unwrap_err();
@@ -395,16 +398,17 @@ async fn stateful_module_moves_only_with_lose_state() {
         })
         .await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
-    let status = cluster.begin_move("kinds", "n2").await.unwrap_err();
+    let status = cluster.start_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("--lose-state"), "{status:?}");
+    assert!(status.message().contains("--discard-state"), "{status:?}");
     let status = cluster.try_apply("[module.kinds]\nkind = \"replicated\"").await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     let scale = ScaleRequest { module: "kinds".into(), replicas: 2, ..ScaleRequest::default() };
     assert_eq!(cluster.any_admin().scale(scale).await.unwrap_err().code(), Code::InvalidArgument);
     assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
 
-    let request = MoveRequest { module: "kinds".into(), node: "n2".into(), lose_state: true, ..MoveRequest::default() };
+    let request =
+        MoveRequest { module: "kinds".into(), node: "n2".into(), discard_state: true, ..MoveRequest::default() };
     cluster.any_admin().r#move(request).await.unwrap();
     let there = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
@@ -422,22 +426,25 @@ async fn undeclared_state_is_lost_only_at_node_stop_and_reported() {
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let drain = DrainRequest { node: "n1".into(), ..DrainRequest::default() };
     let refusals =
-        [cluster.begin_move("kinds", "n2").await.unwrap_err(), cluster.any_admin().drain(drain).await.unwrap_err()];
+        [cluster.start_move("kinds", "n2").await.unwrap_err(), cluster.any_admin().drain(drain).await.unwrap_err()];
     for status in refusals {
         assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
-        assert!(status.message().contains("--lose-state") && status.message().contains("`.stateless()`"), "{status:?}");
+        assert!(
+            status.message().contains("--discard-state") && status.message().contains("`.stateless()`"),
+            "{status:?}"
+        );
     }
     assert_eq!(cluster.host_of("kinds").await, "n1", "nothing of it has moved it");
 
     let mut client = KindsClient::new(cluster.client("n2"));
-    let going = cluster.take("n1");
+    let going = cluster.take_node("n1");
     let mut stopping = JoinSet::new();
     stopping.spawn(going.stop());
     while stopping.try_join_next().is_none() {
         client.unary(ask("")).await.expect("callers wait until it has started elsewhere");
     }
     let told = |view: &admin::Cluster| match settled(view, "kinds")? {
-        (host, _) if host == "n2" => Ok(view.modules[0].lost.clone()),
+        (host, _) if host == "n2" => Ok(view.modules[0].state_loss.clone()),
         other => Err(format!("{other:?}")),
     };
     let lost = cluster.wait_until_at("n2", "kinds to be on n2", told).await.expect("the loss is told");
@@ -487,7 +494,7 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
     let stay = ["n1".to_owned(), "n3".to_owned()];
     let load = Load::start(&cluster, &stay);
     load.more(100).await;
-    let going = cluster.take("n2");
+    let going = cluster.take_node("n2");
     let began = Instant::now();
     let state = |states: &'static [&'static str]| {
         move |view: &admin::Cluster| {
@@ -498,7 +505,7 @@ async fn stopping_node_hands_over_modules_and_no_call_fails() {
     let seen = cluster.wait_until_at("n3", "others to see that it goes", state(&["draining", "leaving", "left"]));
     let (stopped, seen) = tokio::join!(going.stop(), seen);
     assert!(seen - began < Duration::from_secs(1), "others saw it after {:?}", seen - began);
-    assert_eq!((stopped.calls_cut, stopped.tasks_cut), (0, 0));
+    assert_eq!((stopped.calls_cancelled, stopped.tasks_aborted), (0, 0));
     let ended = Instant::now();
     let left = cluster.wait_until_at("n3", "others to see that it has left", state(&["left"])).await;
     assert!(left - ended < Duration::from_secs(1), "others saw it after {:?}", left - ended);
@@ -513,15 +520,15 @@ async fn a_replicated_module_survives_the_crash_of_a_node() {
     let (mut cluster, book) = witnessed(setup).await;
     cluster.try_apply("[default]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     for name in ["kinds", "relay"] {
-        for node in cluster.names() {
+        for node in cluster.node_names() {
             cluster.wait_until_at(&node, "every node to serve", |view| serves(view, name, 3)).await;
         }
     }
     let leader = cluster.view_at("n1").await.leader;
-    let stay: Vec<String> = cluster.names().into_iter().filter(|name| *name != leader).collect();
+    let stay: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != leader).collect();
     let load = Load::start(&cluster, &stay);
     load.more(300).await;
-    let shares: Vec<_> = cluster.names().iter().map(|node| (node.clone(), book.admitted_by(node))).collect();
+    let shares: Vec<_> = cluster.node_names().iter().map(|node| (node.clone(), book.admitted_by(node))).collect();
     assert!(book.admitted_by(&leader) > 0, "{leader} has no share of the calls: {shares:?}");
     cluster.kill(&leader);
     let safe = Instant::now() + Duration::from_secs(1);
@@ -552,13 +559,13 @@ async fn calls_prefer_a_reachable_replica_in_their_zone() {
     cluster.try_apply(placement).await.unwrap();
     cluster.wait_until_at("n1", "three nodes to serve", |view| serves(view, "kinds", 3)).await;
     for _ in 0..100 {
-        assert_eq!(answered_by(&cluster, "n1").await.unwrap(), "n2");
+        assert_eq!(served_by(&cluster, "n1").await.unwrap(), "n2");
     }
     // One that can't be reached is no reason to wait.
     cluster.kill("n2");
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
-        match within("an answer", answered_by(&cluster, "n1")).await {
+        match within("an answer", served_by(&cluster, "n1")).await {
             Ok(node) => drop(seen.insert(node)),
             Err(status) => assert_eq!(outcome(&status), Some("unknown"), "{status:?}"),
         }
@@ -571,9 +578,9 @@ async fn calls_prefer_a_reachable_replica_in_their_zone() {
 async fn forgotten_node_is_no_longer_shown() {
     let (mut cluster, _) = witnessed(nodes(3)).await;
     cluster.stop("n3").await;
-    let request = ForgetRequest { node: "n3".to_owned(), by: "test".to_owned() };
-    cluster.admin("n1").forget(request).await.unwrap();
-    for name in cluster.names() {
+    let request = RemoveNodeRequest { node: "n3".to_owned(), author: "test".to_owned() };
+    cluster.admin("n1").remove_node(request).await.unwrap();
+    for name in cluster.node_names() {
         let gone = |view: &admin::Cluster| {
             let names: Vec<_> = view.nodes.iter().map(|node| node.name.as_str()).collect();
             if names == ["n1", "n2"] { Ok(()) } else { Err(format!("{names:?}")) }
@@ -583,10 +590,10 @@ async fn forgotten_node_is_no_longer_shown() {
 }
 
 /// The node that answers call "after", made while its owner crashes. What was on its way in that moment may have run.
-async fn first_answer(handle: &KindsHandle) -> String {
+async fn first_response(handle: &KindsHandle) -> String {
     loop {
         match within("a new owner to answer", handle.unary(ask("after"))).await {
-            Ok(answer) => return answer.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned(),
+            Ok(response) => return response.metadata().get(SERVED_BY).unwrap().to_str().unwrap().to_owned(),
             Err(status) => assert_eq!(outcome(&status), Some("unknown"), "{status:?}"),
         }
     }
@@ -594,11 +601,11 @@ async fn first_answer(handle: &KindsHandle) -> String {
 
 #[tokio::test]
 async fn take_over_waits_for_the_lease_of_a_crashed_node() {
-    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     // One that leads, whose end the others notice later; and another one.
-    let mut victims = cluster.names();
+    let mut victims = cluster.node_names();
     victims.retain(|name| *name != leader);
     let victim = victims.remove(0);
     if cluster.host_of("kinds").await != victim {
@@ -610,25 +617,25 @@ async fn take_over_waits_for_the_lease_of_a_crashed_node() {
     let admitted = book.admitted_by(&victim);
     cluster.kill(&victim);
     let crashed = Instant::now();
-    let answer = first_answer(&handle).await;
+    let response = first_response(&handle).await;
     assert!(crashed.elapsed() >= Duration::from_secs(1), "it was taken over before its lease could have ended");
-    assert_ne!(answer, victim);
+    assert_ne!(response, victim);
     assert_eq!((book.admitted_by(&victim), book.executed("after")), (admitted, 1));
 }
 
 #[tokio::test]
 async fn modules_survive_the_crash_of_the_leader() {
-    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, book) = witnessed(setup).await;
     let leader = cluster.view_at("n1").await.leader;
     if cluster.host_of("kinds").await != leader {
         cluster.move_module("kinds", &leader).await;
         cluster.host_of("kinds").await;
     }
-    let other = cluster.names().into_iter().find(|name| *name != leader).unwrap();
+    let other = cluster.node_names().into_iter().find(|name| *name != leader).unwrap();
     let handle: KindsHandle = cluster.handle(&other);
     cluster.kill(&leader);
-    assert_ne!(first_answer(&handle).await, leader);
+    assert_ne!(first_response(&handle).await, leader);
     assert_eq!(book.executed("after"), 1);
     let led = |view: &admin::Cluster| {
         (!view.leader.is_empty() && view.leader != leader).then_some(()).ok_or_else(String::new)
@@ -638,7 +645,8 @@ async fn modules_survive_the_crash_of_the_leader() {
 
 #[tokio::test]
 async fn restarted_node_regains_modules_before_its_lease_ends() {
-    let (mut cluster, book) = witnessed(nodes(2).set("cluster.lease", "60s").set("cluster.call_wait", "20s")).await;
+    let (mut cluster, book) =
+        witnessed(nodes(2).set("cluster.lease_duration", "60s").set("cluster.max_call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let there = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, epoch) if host == "n2" => Ok(epoch),
@@ -651,7 +659,7 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
     let first = cluster.wait_until("n2", generation).await;
     cluster.kill("n2");
     cluster.restart("n2").await;
-    assert_eq!(answered_by(&cluster, "n1").await.unwrap(), "n2");
+    assert_eq!(served_by(&cluster, "n1").await.unwrap(), "n2");
     assert!(cluster.wait_until_at("n1", "kinds to be on n2", there).await > epoch, "another process, another epoch");
     assert!(cluster.wait_until("n2", generation).await > first);
     let view = cluster.view_at("n2").await;
@@ -661,12 +669,12 @@ async fn restarted_node_regains_modules_before_its_lease_ends() {
 
 #[tokio::test]
 async fn single_node_cluster_keeps_placement_after_restart() {
-    let (mut cluster, _) = witnessed(nodes(1).set("cluster.lease", "60s")).await;
+    let (mut cluster, _) = witnessed(nodes(1).set("cluster.lease_duration", "60s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n1\", reason = \"a test\" }").await.unwrap();
     let before = cluster.view_at("n1").await;
     cluster.kill("n1");
     cluster.restart("n1").await;
-    assert_eq!(answered_by(&cluster, "n1").await.unwrap(), "n1");
+    assert_eq!(served_by(&cluster, "n1").await.unwrap(), "n1");
     let after = cluster.view_at("n1").await;
     assert_eq!((&after.id, after.placement), (&before.id, before.placement));
     assert_eq!(module(&after, "kinds").unwrap().pin.as_ref().unwrap().reason, "a test");
@@ -675,7 +683,7 @@ async fn single_node_cluster_keeps_placement_after_restart() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn older_node_of_same_name_yields_before_newer_serves() {
-    let (cluster, book) = witnessed(nodes(2).set("cluster.call_wait", "20s")).await;
+    let (cluster, book) = witnessed(nodes(2).set("cluster.max_call_wait", "20s")).await;
     cluster.try_apply("[module.kinds]\npin = { node = \"n2\", reason = \"a test\" }").await.unwrap();
     let pinned = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, _) if host == "n2" => Ok(()),
@@ -694,12 +702,12 @@ async fn older_node_of_same_name_yields_before_newer_serves() {
         }
     });
     let other = tempfile::tempdir().unwrap();
-    let sources: Sources = cluster.sources("n2").set("node.data_dir", other.path().to_str().unwrap());
+    let sources: ConfigSources = cluster.sources("n2").set("node.data_dir", other.path().to_str().unwrap());
     let newer = witness::app("n2 anew", &book).start(&sources).await.unwrap();
     let failure = within("the older node to notice", cluster.node("n2").failed()).await;
-    assert!(matches!(&failure, Failure::Superseded { node, .. } if node.as_str() == "n2"), "{failure}");
-    let answer = within("the newer to serve", newer.handle::<KindsHandle>().unwrap().unary(ask(""))).await.unwrap();
-    assert_eq!(answer.metadata().get(SERVED_BY).unwrap(), "n2 anew");
+    assert!(matches!(&failure, NodeFailure::Superseded { node, .. } if node.as_str() == "n2"), "{failure}");
+    let response = within("the newer to serve", newer.handle::<KindsHandle>().unwrap().unary(ask(""))).await.unwrap();
+    assert_eq!(response.metadata().get(SERVED_BY).unwrap(), "n2 anew");
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     older.join_next().await.unwrap().unwrap();
     let owners = ["n1", "n2", "n2 anew"].map(str::to_owned);

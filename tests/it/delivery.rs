@@ -81,7 +81,7 @@ impl Way {
 /// All ways to the module, from the node that hosts it and from another one.
 fn ways(cluster: &TestCluster) -> Vec<(String, Way)> {
     let mut ways = Vec::new();
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let channel = cluster.node(&node).channel();
         let over_socket = DeliveriesHandle::over(cluster.client(&node));
         for (name, way) in [
@@ -106,13 +106,13 @@ async fn every_method_behaves_the_same_however_it_is_called() {
     for (name, way) in ways(&cluster) {
         for method in METHODS {
             let text = format!("{name}, {method:?}");
-            let answer = way.call(method, work(&text, Deed::Unspecified).into_request()).await.unwrap();
-            assert_eq!(answer.metadata().get("said").unwrap(), "yes", "{text}");
+            let response = way.call(method, work(&text, Deed::Unspecified).into_request()).await.unwrap();
+            assert_eq!(response.metadata().get("said").unwrap(), "yes", "{text}");
             let at_its_ingress = name == format!("{home}, socket") || name == format!("{home}, handle over a socket");
-            assert_eq!(answer.metadata().contains_key("from-a-socket"), at_its_ingress, "{text}");
-            let keys = answer.metadata().keys().map(|key| format!("{key:?}"));
-            assert!(!keys.collect::<String>().contains(keys::PREFIX), "{text}: {answer:?}");
-            let done = answer.into_inner();
+            assert_eq!(response.metadata().contains_key("from-a-socket"), at_its_ingress, "{text}");
+            let keys = response.metadata().keys().map(|key| format!("{key:?}"));
+            assert!(!keys.collect::<String>().contains(keys::PREFIX), "{text}: {response:?}");
+            let done = response.into_inner();
             assert_eq!((done.text.as_str(), done.run, done.payload.len()), (text.as_str(), 1, 1000));
             assert_eq!(done.call_id.len(), if method == Method::Dedupe { 32 } else { 0 }, "{text}");
 
@@ -153,7 +153,7 @@ async fn invalid_call_id_is_refused_however_it_is_sent() {
             for request in [with_id(work("never", Deed::Unspecified), "two words"), twice] {
                 let status = way.call(method, request).await.unwrap_err();
                 assert_eq!(status.code(), Code::InvalidArgument, "{name}, {method:?}");
-                assert_eq!(told(&status, keys::REASON), Some("bad-call-id"), "{name}, {method:?}");
+                assert_eq!(told(&status, keys::REASON), Some("invalid-call-id"), "{name}, {method:?}");
                 assert_eq!(told(&status, keys::OUTCOME), Some("not-executed"), "{name}, {method:?}");
             }
         }
@@ -180,15 +180,15 @@ async fn calls_with_the_same_id_run_once_and_get_one_answer() {
         let text = format!("{deed:?}");
         let mut first = None;
         for (name, way) in ways(&cluster) {
-            let answer = way.call(Method::Dedupe, with_id(work(&text, deed), &text)).await;
-            let answer = match answer {
-                Ok(answer) => Ok((answer.metadata().get("said").cloned(), answer.into_inner())),
+            let response = way.call(Method::Dedupe, with_id(work(&text, deed), &text)).await;
+            let response = match response {
+                Ok(response) => Ok((response.metadata().get("said").cloned(), response.into_inner())),
                 Err(status) => {
                     let proof = status.metadata().get_bin("proof-bin").cloned();
                     Err((status.code(), status.message().to_owned(), status.details().to_owned(), proof))
                 }
             };
-            assert_eq!(first.get_or_insert_with(|| answer.clone()), &answer, "{text}: {name}");
+            assert_eq!(first.get_or_insert_with(|| response.clone()), &response, "{text}: {name}");
         }
         assert_eq!(ledger.runs(&text).len(), 1, "{text}");
     }
@@ -223,7 +223,7 @@ async fn second_call_with_the_same_id_waits_for_the_first() {
         calls.spawn(async move { way.call(Method::Dedupe, with_id(work("held", Deed::Hold), "held")).await });
     }
     // The first caller may go away, too.
-    ledger.begun("held", 1).await;
+    ledger.started("held", 1).await;
     calls.abort_all();
     while calls.join_next().await.is_some() {}
     let (_, way) = ways(&cluster).remove(0);
@@ -279,13 +279,13 @@ async fn lost_answer_is_repeated_without_a_second_run() {
         // Nothing is sent before the other node has said a word.
         way.call(Method::Dedupe, work("before", Deed::Unspecified).into_request()).await.unwrap();
         let call = way.call(Method::Dedupe, work(&name, Deed::Unspecified).into_request());
-        proxy.lose_answers();
+        proxy.drop_responses();
         let cut = async {
-            ledger.begun(&name, 1).await;
+            ledger.started(&name, 1).await;
             proxy.cut();
         };
-        let (answer, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
-        assert_eq!((answer.unwrap().into_inner().run, ledger.runs(&name).len()), (1, 1), "{name}");
+        let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+        assert_eq!((response.unwrap().into_inner().run, ledger.runs(&name).len()), (1, 1), "{name}");
     }
 }
 
@@ -295,12 +295,12 @@ async fn retry_finds_the_answer_of_a_run_that_lost_its_caller() {
     let handle: DeliveriesHandle = cluster.handle("n2");
     let call = handle.dedupe(work("held", Deed::Hold));
     let cut = async {
-        ledger.begun("held", 1).await;
+        ledger.started("held", 1).await;
         proxy.cut();
         ledger.let_go();
     };
-    let (answer, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
-    assert_eq!((answer.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
+    let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+    assert_eq!((response.unwrap().into_inner().run, ledger.runs("held").len()), (1, 1));
 }
 
 #[tokio::test]
@@ -311,22 +311,26 @@ async fn only_idempotent_call_is_retried_after_a_lost_answer() {
             let text = format!("{name}, {method:?}");
             way.call(method, work("before", Deed::Unspecified).into_request()).await.unwrap();
             let call = way.call(method, work(&text, Deed::Unspecified).into_request());
-            proxy.lose_answers();
+            proxy.drop_responses();
             let cut = async {
-                ledger.begun(&text, 1).await;
+                ledger.started(&text, 1).await;
                 proxy.cut();
             };
-            let (answer, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
+            let (response, ()) = within("the answer", async { tokio::join!(call, cut) }).await;
             match method {
                 Method::Once => {
-                    let status = answer.unwrap_err();
+                    let status = response.unwrap_err();
                     let word = |key| told(&status, key);
                     assert_eq!(status.code(), Code::Unavailable, "{text}: {status:?}");
-                    assert_eq!((word(keys::OUTCOME), word(keys::REASON)), (Some("unknown"), Some("broken")), "{text}");
+                    assert_eq!(
+                        (word(keys::OUTCOME), word(keys::REASON)),
+                        (Some("unknown"), Some("connection-lost")),
+                        "{text}"
+                    );
                     assert!(word(keys::EPOCH).is_some_and(|epoch| epoch.parse::<u64>().is_ok()), "{text}: {status:?}");
                     assert_eq!(ledger.runs(&text).len(), 1, "{text}");
                 }
-                _ => assert_eq!((answer.unwrap().into_inner().run, ledger.runs(&text).len()), (2, 2), "{text}"),
+                _ => assert_eq!((response.unwrap().into_inner().run, ledger.runs(&text).len()), (2, 2), "{text}"),
             }
         }
     }
@@ -339,12 +343,12 @@ async fn request_too_large_to_keep_is_not_retried() {
     let handle: DeliveriesHandle = cluster.handle("n2");
     let call = handle.dedupe(Work { payload: vec![0; 200 << 10], ..work("large", Deed::Hold) });
     let cut = async {
-        ledger.begun("large", 1).await;
+        ledger.started("large", 1).await;
         proxy.cut();
     };
-    let (answer, ()) = within("the end", async { tokio::join!(call, cut) }).await;
-    let status = answer.unwrap_err();
-    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("broken")));
+    let (response, ()) = within("the end", async { tokio::join!(call, cut) }).await;
+    let status = response.unwrap_err();
+    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("connection-lost")));
     // With the id that the error tells, the caller can make it again itself.
     let id = told(&status, keys::CALL_ID).unwrap().to_owned();
     ledger.let_go();
@@ -360,8 +364,8 @@ async fn stateless_module_loses_kept_answers_when_it_moves() {
     let other = cluster.node_without("deliveries").await;
     let handle: DeliveriesHandle = cluster.handle(&other);
     for run in [1, 1] {
-        let answer = handle.dedupe(with_id(work("kept", Deed::Unspecified), "kept")).await.unwrap().into_inner();
-        assert_eq!((answer.run, answer.node), (run, home.clone()));
+        let response = handle.dedupe(with_id(work("kept", Deed::Unspecified), "kept")).await.unwrap().into_inner();
+        assert_eq!((response.run, response.node), (run, home.clone()));
     }
     cluster.move_module("deliveries", &other).await;
     assert_eq!(handle.dedupe(with_id(work("kept", Deed::Unspecified), "kept")).await.unwrap().into_inner().run, 2);
@@ -384,12 +388,12 @@ async fn cut_off(method: Method) -> (Vec<(String, Result<Done, Status>)>, Arc<Le
         calls.spawn(async move { (name, way.call(method, request).await.map(Response::into_inner)) });
     }
     for (name, _) in ways(&cluster) {
-        ledger.begun(&name, 1).await;
+        ledger.started(&name, 1).await;
     }
     cluster.move_module("deliveries", &target).await;
     if method == Method::Idempotent {
         for (name, _) in ways(&cluster).iter().filter(|(name, _)| *name != format!("{home}, handle")) {
-            ledger.begun(name, 2).await;
+            ledger.started(name, 2).await;
         }
         ledger.let_go();
     }
@@ -444,7 +448,7 @@ async fn repeat_does_not_wait_for_the_permit_of_its_earlier_try() {
     let target = cluster.node_without("deliveries").await;
     let mut client = DeliveriesClient::new(cluster.client(&target));
     let moved = async {
-        ledger.begun("cut", 1).await;
+        ledger.started("cut", 1).await;
         cluster.move_module("deliveries", &target).await;
     };
     // Each repeat gets the kept error of the cut, at the node where the call has begun.
@@ -455,9 +459,9 @@ async fn repeat_does_not_wait_for_the_permit_of_its_earlier_try() {
 
 #[tokio::test]
 async fn stream_resumes_over_moves_without_gap_or_duplicate() {
-    let (cluster, ledger) = cluster(nodes(2).set("cluster.stream_grace", "100ms")).await;
+    let (cluster, ledger) = cluster(nodes(2).set("cluster.stream_grace_period", "100ms")).await;
     let mut readers = tokio::task::JoinSet::new();
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         for handle in [cluster.handle::<DeliveriesHandle>(&node), DeliveriesHandle::over(cluster.client(&node))] {
             readers.spawn(async move {
                 let mut events = handle.watch(WatchRequest { after: 0, last: 300 }).await.unwrap().into_inner();
@@ -469,7 +473,7 @@ async fn stream_resumes_over_moves_without_gap_or_duplicate() {
             });
         }
     }
-    ledger.begun("watch", 4).await;
+    ledger.started("watch", 4).await;
     for _ in 0..2 {
         let target = cluster.node_without("deliveries").await;
         cluster.move_module("deliveries", &target).await;
@@ -484,10 +488,10 @@ async fn stream_resumes_over_moves_without_gap_or_duplicate() {
 
 /// A cluster that goes on without the host of the module, and a handle at a node that stays.
 async fn with_victim() -> (TestCluster, Arc<Ledger>, String, DeliveriesHandle) {
-    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (cluster, ledger) = cluster(setup).await;
     let leader = cluster.view_at("n1").await.leader;
-    let mut others = cluster.names();
+    let mut others = cluster.node_names();
     others.retain(|name| *name != leader);
     let victim = others.remove(0);
     if cluster.host_of("deliveries").await != victim {
@@ -504,10 +508,10 @@ async fn idempotent_call_survives_the_crash_of_its_node() {
     let idempotent = handle.idempotent(work("idempotent", Deed::Hold));
     let once = handle.once(work("once", Deed::Hold));
     let crash = async {
-        ledger.begun("idempotent", 1).await;
-        ledger.begun("once", 1).await;
+        ledger.started("idempotent", 1).await;
+        ledger.started("once", 1).await;
         cluster.kill(&victim);
-        ledger.begun("idempotent", 2).await;
+        ledger.started("idempotent", 2).await;
         ledger.let_go();
     };
     let (idempotent, once, ()) = within("the calls", async { tokio::join!(idempotent, once, crash) }).await;
@@ -519,20 +523,20 @@ async fn idempotent_call_survives_the_crash_of_its_node() {
 
 #[tokio::test]
 async fn failed_retry_never_claims_the_call_was_not_executed() {
-    let setup = nodes(2).set("cluster.lease", "60s").set("cluster.call_wait", "1s");
+    let setup = nodes(2).set("cluster.lease_duration", "60s").set("cluster.max_call_wait", "1s");
     let (mut cluster, ledger) = cluster(setup).await;
     cluster.move_module("deliveries", "n2").await;
     cluster.host_of("deliveries").await;
     let handle: DeliveriesHandle = cluster.handle("n1");
     let call = handle.idempotent(work("lost", Deed::Hold));
     let crash = async {
-        ledger.begun("lost", 1).await;
+        ledger.started("lost", 1).await;
         cluster.kill("n2");
     };
     // Nobody takes the module over for a minute, so the second try does not run.
-    let (answer, ()) = within("the end", async { tokio::join!(call, crash) }).await;
-    let status = answer.unwrap_err();
-    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("broken")));
+    let (response, ()) = within("the end", async { tokio::join!(call, crash) }).await;
+    let status = response.unwrap_err();
+    assert_eq!((told(&status, keys::OUTCOME), told(&status, keys::REASON)), (Some("unknown"), Some("connection-lost")));
     // Any client may get this text, so it has neither the node's name nor the transport's error.
     assert_eq!(
         status.message(),
@@ -612,7 +616,7 @@ async fn status_returned_by_a_module_is_never_retried() {
     };
     let cluster = nodes(2).start_each(program).await;
     cluster.host_of("relay").await;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let status = cluster.handle::<RelayHandle>(&node).unary(Ask::default()).await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "not today"));
         assert_eq!([keys::OUTCOME, keys::REASON, keys::CALL_ID].map(|key| told(&status, key)), [None; 3]);

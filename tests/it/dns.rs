@@ -43,7 +43,7 @@ impl Pods {
         };
         let places = (1..=count).map(|number| (pod(number), PORTS)).collect();
         let mut fleet = Fleet::at(FLEET, places, &[&format!(r#"cluster.seeds=["{NAME}:{}"]"#, PORTS[2])]);
-        let resolv_conf = fleet.folder().join("resolv.conf");
+        let resolv_conf = fleet.dir().join("resolv.conf");
         fs::write(&resolv_conf, server.resolv_conf()).unwrap();
         let mounted = format!(r#"mount --bind {} /etc/resolv.conf && exec "$@""#, resolv_conf.display());
         let wrapper = ["unshare", "--mount", "sh", "-c", &mounted, "sh"].map(str::to_owned).to_vec();

@@ -26,7 +26,7 @@ use tonic::{Code, Status};
 
 /// Three nodes with one database; a crash is noticed soon.
 async fn ledgers(database: &Postgres) -> TestCluster {
-    let setup = nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let setup = nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     setup.set("store.url", &database.url()).set("modules.ledger.database", &database.url()).start(ledger::app).await
 }
 
@@ -111,7 +111,7 @@ impl Bookings {
 impl BookingLog {
     /// All that was acknowledged is there, once; and nothing else.
     async fn assert_kept(&self, cluster: &TestCluster) {
-        let handle: LedgerHandle = cluster.handle(&cluster.names()[0]);
+        let handle: LedgerHandle = cluster.handle(&cluster.node_names()[0]);
         let entries = handle.entries(EntriesRequest { account: ACCOUNT.into() }).await.unwrap();
         let mut there = entries.into_inner().ids;
         let mut acknowledged = self.acknowledged.clone();
@@ -121,7 +121,7 @@ impl BookingLog {
         let balance = handle.balance(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().into_inner().balance;
         assert_eq!(balance, acknowledged.len() as i64);
 
-        let turnover: TurnoverHandle = cluster.handle(&cluster.names()[0]);
+        let turnover: TurnoverHandle = cluster.handle(&cluster.node_names()[0]);
         let credits =
             async || turnover.get(BalanceRequest { account: ACCOUNT.into() }).await.unwrap().get_ref().credits;
         // An event whose publisher has crashed right after the commit is found only by the next survey.
@@ -130,7 +130,7 @@ impl BookingLog {
             some => Err(format!("{some} of {}", acknowledged.len())),
         })
         .await;
-        cluster.idle().await;
+        cluster.wait_idle().await;
         assert_eq!(credits().await, acknowledged.len() as u64);
     }
 }
@@ -140,7 +140,7 @@ async fn ledger_moves_without_lost_entry_or_failed_call() {
     let Some(database) = Postgres::start().await else { return };
     let cluster = ledgers(&database).await;
     cluster.host_of("ledger").await;
-    let bookings = Bookings::start(&cluster, &cluster.names());
+    let bookings = Bookings::start(&cluster, &cluster.node_names());
     for round in 0..6 {
         bookings.more(30).await;
         cluster.move_module("ledger", ["n2", "n3", "n1"][round % 3]).await;
@@ -156,7 +156,7 @@ async fn crash_loses_no_acknowledged_ledger_entry() {
     let Some(database) = Postgres::start().await else { return };
     let mut cluster = ledgers(&database).await;
     let home = cluster.host_of("ledger").await;
-    let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != home).collect();
+    let others: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != home).collect();
     let bookings = Bookings::start(&cluster, &others);
     bookings.more(30).await;
     cluster.kill(&home);

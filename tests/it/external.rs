@@ -53,7 +53,7 @@ pub(crate) fn verdict(status: &Status) -> (Code, &str, &str) {
 
 pub(crate) async fn explains(cluster: &TestCluster, name: &str, text: &str) {
     let says = async || Some(why(cluster, name).await).filter(|said| !said.contains(text)).map_or(Ok(()), Err);
-    until(&format!("`outpost why` to say `{text}`"), says).await;
+    until(&format!("`outpost module describe` to say `{text}`"), says).await;
 }
 
 async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state: bool) -> Result<(), Status> {
@@ -62,7 +62,7 @@ async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state
     let address = address.to_owned();
     cluster
         .any_admin()
-        .r#move(MoveRequest { module, node, address, lose_state, ..MoveRequest::default() })
+        .r#move(MoveRequest { module, node, address, discard_state: lose_state, ..MoveRequest::default() })
         .await
         .map(drop)
 }
@@ -71,7 +71,7 @@ async fn move_out(cluster: &TestCluster, module: &str, address: &str, lose_state
 async fn module_leaves_the_program_and_returns_without_a_failed_call() {
     let outside = Outside::start();
     let cluster = nodes(3).set("external.kinds.address", &outside.url()).start(|| app(Obedient::default())).await;
-    let load = Load::start(&cluster, &cluster.names());
+    let load = Load::start(&cluster, &cluster.node_names());
     for node in ["n2", "n3", "n1"] {
         load.more(50).await;
         let before = outside.calls().len();
@@ -81,7 +81,7 @@ async fn module_leaves_the_program_and_returns_without_a_failed_call() {
         cluster.move_module("kinds", node).await;
         assert_eq!(cluster.host_of("kinds").await, node);
     }
-    load.stop().await.assert_all_answered();
+    load.stop().await.assert_all_responded();
     let before = outside.calls().len();
     cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap();
     assert_eq!(outside.calls().len(), before);
@@ -100,8 +100,8 @@ async fn calls_mean_the_same_outside_the_program() {
     let asks = || tokio_stream::iter([Ask::default(), Ask::default(), Ask::default()]);
     assert_eq!(kinds.client_stream(asks()).await.unwrap().get_ref().number, 3);
     assert_eq!(kinds.bidi(asks()).await.unwrap().into_inner().map(Result::unwrap).count().await, 3);
-    let answers: Vec<_> = kinds.server_stream(ask(Deed::Fail)).await.unwrap().into_inner().collect().await;
-    assert!(matches!(&answers[..], [Ok(_), Ok(_), Err(status)] if status.code() == Code::Aborted), "{answers:?}");
+    let responses: Vec<_> = kinds.server_stream(ask(Deed::Fail)).await.unwrap().into_inner().collect().await;
+    assert!(matches!(&responses[..], [Ok(_), Ok(_), Err(status)] if status.code() == Code::Aborted), "{responses:?}");
 
     let mut request = Request::new(ask(Deed::Hang));
     request.set_timeout(Duration::from_millis(200));
@@ -112,7 +112,7 @@ async fn calls_mean_the_same_outside_the_program() {
     outside.kinds.seen.running(0).await;
 
     tokio::select! {
-        answer = kinds.unary(ask(Deed::Hang)) => panic!("{answer:?}"),
+        response = kinds.unary(ask(Deed::Hang)) => panic!("{response:?}"),
         () = outside.kinds.seen.running(1) => {}
     }
     outside.kinds.seen.running(0).await;
@@ -123,7 +123,7 @@ async fn policy_and_budget_guard_an_external_module() {
     let outside = Outside::start();
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "kinds.modules = []").unwrap();
-    let setup = calling(&outside.url()).set("callers.policy", policy.path().to_str().unwrap());
+    let setup = calling(&outside.url()).set("auth.policy", policy.path().to_str().unwrap());
     let cluster = setup.start(without_code).await;
     let status = cluster.handle::<RelayHandle>("n1").unary(Ask::default()).await.unwrap_err();
     assert_eq!((status.code(), outside.calls().len()), (Code::PermissionDenied, 0));
@@ -139,7 +139,7 @@ async fn policy_and_budget_guard_an_external_module() {
         kinds.unary(Ask::default()).await.unwrap_err()
     };
     tokio::select! {
-        answer = kinds.unary(ask(Deed::Hang)) => panic!("{answer:?}"),
+        response = kinds.unary(ask(Deed::Hang)) => panic!("{response:?}"),
         status = second => assert_eq!(status.code(), Code::ResourceExhausted, "{status}"),
     }
 }
@@ -194,14 +194,14 @@ async fn lost_server_is_reported_or_tried_again_as_the_method_says() {
     let handle: DeliveriesHandle = cluster.handle("n1");
     let held = |text: &str| Work { text: text.into(), deed: delivery::Deed::Hold.into(), ..Work::default() };
     let crash = async {
-        ledger.begun("once", 1).await;
-        ledger.begun("again", 1).await;
+        ledger.started("once", 1).await;
+        ledger.started("again", 1).await;
         drop(outside);
         ledger.let_go();
         Outside::at(address, Server::builder(), &ledger)
     };
     let (once, again, _successor) = tokio::join!(handle.once(held("once")), handle.idempotent(held("again")), crash);
-    assert_eq!(verdict(&once.unwrap_err()), (Code::Unavailable, "broken", "unknown"));
+    assert_eq!(verdict(&once.unwrap_err()), (Code::Unavailable, "connection-lost", "unknown"));
     assert_eq!((again.unwrap().get_ref().run, ledger.runs("once").len()), (2, 1));
 }
 
@@ -211,25 +211,24 @@ async fn node_shows_its_certificate_and_the_current_token() {
     let tls = ServerTlsConfig::new().identity(authority.server_files().identity());
     let server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(authority.pem()))).unwrap();
     let outside = Outside::at(ports::reserve(), server, &Arc::default());
-    let setup = calling(&format!("https://localhost:{}", outside.address.port())).set("cluster.call_wait", "100ms");
+    let setup = calling(&format!("https://localhost:{}", outside.address.port())).set("cluster.max_call_wait", "100ms");
 
     // The system's authorities do not know this server.
     let cluster = setup.clone().start(without_code).await;
-    explains(&cluster, "kinds", "see the settings `authorities`").await;
+    explains(&cluster, "kinds", "see the settings `ca`").await;
     let status = cluster.handle::<KindsHandle>("n1").unary(Ask::default()).await.unwrap_err();
-    assert_eq!(verdict(&status), (Code::Unavailable, "nowhere", "not-executed"));
+    assert_eq!(verdict(&status), (Code::Unavailable, "no-host", "not-executed"));
     // Any client may get this text, so it has neither the server's address nor the transport's error.
     assert_eq!(status.message(), "module `kinds` is unavailable; `outpost status` shows why");
 
     let own = authority.issue_files(&authority::node("n1"), authority::Kind::Good);
     let token = authority.write("token", "one\n");
     let authorities = authority.write("authorities.pem", authority.pem());
-    let files =
-        [("authorities", &authorities), ("certificate", &own.certificate), ("key", &own.key), ("token", &token)];
+    let files = [("ca", &authorities), ("certificate", &own.certificate), ("key", &own.key), ("token_file", &token)];
     let setup = files
         .iter()
         .fold(setup, |setup, (key, path)| setup.set(&format!("external.kinds.{key}"), path.to_str().unwrap()));
-    let cluster = setup.unset("cluster.call_wait").start(without_code).await;
+    let cluster = setup.unset("cluster.max_call_wait").start(without_code).await;
     let shown = async || {
         let mut request = Request::new(Ask::default());
         request.metadata_mut().insert("authorization", "Bearer of-the-client".parse().unwrap());
@@ -280,17 +279,18 @@ async fn module_with_state_leaves_only_if_its_state_may_be_lost() {
     let outside = Outside::start();
     let cluster = nodes(1).start_each(store::app::<store::Whole>).await;
     let status = move_out(&cluster, "store", &outside.url(), false).await.unwrap_err();
-    assert!(status.message().contains("--lose-state"), "{status}");
+    assert!(status.message().contains("--discard-state"), "{status}");
     let document = format!("[module.store]\nkind = 'external'\naddress = '{}'", outside.url());
-    assert!(format!("{:?}", cluster.try_apply(&document).await.unwrap_err()).contains("lose_state = true"));
+    assert!(format!("{:?}", cluster.try_apply(&document).await.unwrap_err()).contains("discard_state = true"));
 
     let document =
-        Document { text: format!("{document}\nlose_state = true"), format: "toml".into(), name: String::new() };
+        Document { text: format!("{document}\ndiscard_state = true"), format: "toml".into(), name: String::new() };
     let plan = cluster.any_admin().plan(PlanRequest { document: Some(document) }).await.unwrap().into_inner().changes;
     assert_eq!((&plan[0].to, &*plan[0].reason), (&vec![outside.url()], "it is external now, and its state is lost"));
 
     move_out(&cluster, "store", &outside.url(), true).await.unwrap();
-    let lost = cluster.wait_until("the loss", |view| module(view, "store")?.lost.clone().ok_or_else(String::new)).await;
+    let lost =
+        cluster.wait_until("the loss", |view| module(view, "store")?.state_loss.clone().ok_or_else(String::new)).await;
     assert_eq!(lost.text, "what it had in memory on n1 is lost");
 }
 
@@ -321,7 +321,7 @@ async fn pool_is_a_pool_again_after_its_return() {
     let cluster = calling(&outside.url()).start(|| app(Obedient::default())).await;
     cluster.apply("[module.kinds]\nkind = 'pool'").await;
     cluster.move_module("kinds", "external").await;
-    cluster.begin_move("kinds", "n1").await.unwrap();
+    cluster.start_move("kinds", "n1").await.unwrap();
     let kind = |view: &outpost_testkit::admin::Cluster| module(view, "kinds").map(|it| it.kind.clone());
     cluster
         .wait_until("the pool", |view| kind(view).and_then(|kind| if kind == "pool" { Ok(()) } else { Err(kind) }))
@@ -349,7 +349,7 @@ async fn an_answer_of_an_external_server_has_a_limit() {
     assert_eq!(kinds.server_stream(sized(1000)).await.unwrap().into_inner().map(Result::unwrap).count().await, 3);
     let of_stream = kinds.server_stream(sized(100_000)).await.unwrap().into_inner().message().await.unwrap_err();
     for status in [kinds.unary(sized(1025)).await.unwrap_err(), of_stream] {
-        assert_eq!(verdict(&status), (Code::ResourceExhausted, "answer-too-large", "unknown"), "{status}");
+        assert_eq!(verdict(&status), (Code::ResourceExhausted, "response-too-large", "unknown"), "{status}");
     }
 }
 

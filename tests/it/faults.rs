@@ -22,9 +22,9 @@ const FLEET: &str = env!("CARGO_BIN_EXE_node");
 
 /// Half of what it is by default: the tests are as long as it is.
 const LEASE: Duration = Duration::from_secs(4);
-const SHORT_LEASE: &str = "cluster.lease=4s";
+const SHORT_LEASE: &str = "cluster.lease_duration=4s";
 /// How much longer than a lease it may take until others serve what a lost node hosted.
-const TAKE_OVER: Duration = Duration::from_secs(6);
+const FAILOVER: Duration = Duration::from_secs(6);
 const ELECTION: Duration = Duration::from_secs(10);
 /// Those who vote are looked at every few seconds, and a node has to be ready for 10 before it may.
 const NEW_VOTERS: Duration = Duration::from_secs(60);
@@ -108,13 +108,13 @@ async fn survive(who: Victim) {
     assert_eq!(voter_ids(&before).contains(&raft_id), who != Victim::Plain, "{before:?}");
 
     let others: Vec<usize> = (0..4).filter(|index| *index != lost).collect();
-    let load = load(&fleet, &others, LEASE + TAKE_OVER);
+    let load = load(&fleet, &others, LEASE + FAILOVER);
     load.more(50).await;
     fleet.kill(lost).await;
     let killed = Instant::now();
     fleet.until(at, "a new leader", ELECTION, |view| !view.leader.is_empty() && view.leader != name).await;
     println!("{who:?}: a leader after {:?}", killed.elapsed());
-    let limit = (LEASE + TAKE_OVER).saturating_sub(killed.elapsed());
+    let limit = (LEASE + FAILOVER).saturating_sub(killed.elapsed());
     fleet
         .until(at, "every module served elsewhere", limit, |view| {
             ["kinds", "relay"].iter().all(|module| owner(view, module).is_some_and(|owner| owner != name))
@@ -234,7 +234,7 @@ async fn frozen(leads: bool) {
         load.add(&format!("{name} {number} kinds"), channel, Service::Kinds, Duration::from_secs(60));
     }
     fleet
-        .until(at, "kinds served elsewhere", ELECTION + LEASE + TAKE_OVER, |view| {
+        .until(at, "kinds served elsewhere", ELECTION + LEASE + FAILOVER, |view| {
             owner(view, "kinds").is_some_and(|owner| owner != name)
         })
         .await;
@@ -275,7 +275,7 @@ async fn owner_frozen_under_load_answers_no_later_call() {
     fleet.freeze(lost);
     let frozen = Instant::now();
     fleet
-        .until(at, "kinds served elsewhere", ELECTION + LEASE + TAKE_OVER, |view| {
+        .until(at, "kinds served elsewhere", ELECTION + LEASE + FAILOVER, |view| {
             owner(view, "kinds").is_some_and(|owner| owner != name)
         })
         .await;
@@ -283,14 +283,16 @@ async fn owner_frozen_under_load_answers_no_later_call() {
     fleet.settled(lost, 3, START).await;
     let calls = load.finish().await;
     // Calls from before may have been inside the module already.
-    let later = calls.iter().filter(|call| call.sent > frozen && call.answer.as_ref().is_ok_and(|(by, _)| *by == pid));
+    let later =
+        calls.iter().filter(|call| call.sent > frozen && call.response.as_ref().is_ok_and(|(by, _)| *by == pid));
     assert_eq!(later.count(), 0, "calls sent after the freeze, and answered by the owner of before");
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
-    let mut fleet = Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1", "supervision.stuck=2s"]).await;
+    let mut fleet =
+        Fleet::started(FLEET, 3, &[SHORT_LEASE, "node.worker_threads=1", "supervision.stuck_threshold=2s"]).await;
     let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
     let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
@@ -302,13 +304,13 @@ async fn node_with_all_threads_blocked_aborts_to_be_replaced() {
     assert!(line.contains("in kinds"), "{line}");
     let at = (stuck + 1) % 3;
     let name = fleet.node(stuck).name.clone();
-    fleet.until(at, "another owner", LEASE + TAKE_OVER, |view| owner(view, "kinds").is_some_and(|o| o != name)).await;
+    fleet.until(at, "another owner", LEASE + FAILOVER, |view| owner(view, "kinds").is_some_and(|o| o != name)).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn node_with_a_stuck_module_ends_with_code_6_though_the_thread_never_returns() {
-    let mut fleet = Fleet::started(FLEET, 3, &["node.worker_threads=2", "supervision.stuck=2s"]).await;
+    let mut fleet = Fleet::started(FLEET, 3, &["node.worker_threads=2", "supervision.stuck_threshold=2s"]).await;
     let view = fleet.until(0, "three voters", NEW_VOTERS, |view| view.voters.len() == 3).await;
     let stuck = fleet.index(owner(&view, "kinds").expect("it is served"));
     let mut client = KindsClient::new(fleet.node(stuck).channel());
@@ -501,13 +503,13 @@ async fn terminated_node_fails_no_call() {
             calls.into_iter().partition(|call| call.client.starts_with(&name));
         assert_eq!(failures(&others), [""; 0], "round {round}");
         // Until it listens no more.
-        own.retain(|call| !call.answer.as_ref().is_err_and(|status| status.message() == "tcp connect error"));
+        own.retain(|call| !call.response.as_ref().is_err_and(|status| status.message() == "tcp connect error"));
         // tonic does not repeat the call that a client sends just when it is told to go: one at the most, as it is told once.
         for client in ["kinds", "everywhere"] {
-            let failed = of(&own, client).into_iter().filter(|call| call.answer.is_err());
+            let failed = of(&own, client).into_iter().filter(|call| call.response.is_err());
             assert!(failed.count() <= 1, "round {round}: {:?}", failures(&own));
         }
-        own.retain(|call| !call.answer.as_ref().is_err_and(was_not_read));
+        own.retain(|call| !call.response.as_ref().is_err_and(was_not_read));
         assert_eq!(failures(&own), [""; 0], "round {round}");
         let owners = owners(&of(&others, "kinds"));
         assert!(owners.len() >= 2 && owners[0] == pid && !owners[1..].contains(&pid), "{owners:?}, {pid} first");
@@ -542,7 +544,7 @@ mod networks {
         let cut = Instant::now();
         let name = fleet.node(lost).name.clone();
         fleet
-            .until(at, "the majority to serve every module", ELECTION + LEASE + TAKE_OVER, |view| {
+            .until(at, "the majority to serve every module", ELECTION + LEASE + FAILOVER, |view| {
                 ["kinds", "relay"].iter().all(|module| owner(view, module).is_some_and(|owner| owner != name))
             })
             .await;
@@ -550,7 +552,7 @@ mod networks {
         sleep(SECOND * 3).await;
         let calls = load.finish().await;
         let kinds = of(&calls, "kinds");
-        let by_it = kinds.iter().filter(|call| matches!(call.answer, Ok((answered, _)) if answered == pid));
+        let by_it = kinds.iter().filter(|call| matches!(call.response, Ok((responded, _)) if responded == pid));
         let last = by_it.map(|call| call.ended).max().expect("it was the owner");
         assert!(last < cut + LEASE, "the minority answered {:?} after the cut", last - cut);
         println!("the minority served until {:?} after the cut", last.saturating_duration_since(cut));
@@ -616,7 +618,7 @@ mod networks {
             let client = format!("{number} everywhere");
             load.add(&client, fleet.node(caller).channel(), Service::Everywhere, Duration::from_secs(20));
         }
-        let is_by_it = |call: &&Call| matches!(call.answer, Ok((by, _)) if by == pid);
+        let is_by_it = |call: &&Call| matches!(call.response, Ok((by, _)) if by == pid);
         load.until("it to be called", |calls| calls.iter().filter(is_by_it).count() > 100).await;
 
         for other in (0..3).filter(|other| *other != lost) {
@@ -627,13 +629,13 @@ mod networks {
         let view = fleet.until(caller, "a look at the nodes", SECOND, |_| true).await;
         assert_eq!(node(&view, &name).map(|node| node.state.as_str()), Some("no-lease"), "gossip sees it alive");
         let calls = load.finish().await;
-        let lost: Vec<Call> = calls.iter().filter(|call| call.answer.is_err()).cloned().collect();
+        let lost: Vec<Call> = calls.iter().filter(|call| call.response.is_err()).cloned().collect();
         let last = lost.iter().map(|call| call.sent.saturating_duration_since(cut)).max().unwrap_or_default();
         let longest = lost.iter().map(|call| call.ended - call.sent).max().unwrap_or_default();
         println!("{} calls were lost, the last {last:.1?} after the cut; they took {longest:.1?}", lost.len());
         assert!(last < SECOND, "{:#?}", failures(&lost));
         // To connect again is tried with a call that was not sent yet.
-        let late = calls.iter().filter(|call| call.answer.is_ok() && call.ended - call.sent > SECOND);
+        let late = calls.iter().filter(|call| call.response.is_ok() && call.ended - call.sent > SECOND);
         let late: Vec<Duration> = late.map(|call| call.sent.saturating_duration_since(cut)).collect();
         println!("{} came late, sent {late:.1?} after the cut", late.len());
         assert!(late.len() < 5, "{late:?}");
@@ -653,7 +655,7 @@ mod networks {
             let Some(network) = Network::of(3) else { return };
             let mut fleet = network.fleet(FLEET, &[&labels]);
             if sealed {
-                let keys = fleet.folder().join("gossip.keys");
+                let keys = fleet.dir().join("gossip.keys");
                 std::fs::write(&keys, gossip_keys(&[7])).unwrap();
                 let told = format!("trust.gossip_keys={}", keys.display());
                 for index in 0..3 {
@@ -701,7 +703,7 @@ mod networks {
     }
 }
 
-/// `tests/upgrade.sh` runs this, and names the program of the last release in `TEST_RELEASE`, if there is one.
+/// `tests/e2e/upgrade.sh` runs this, and names the program of the last release in `TEST_RELEASE`, if there is one.
 mod upgrade {
     use outpost_proto::admin::v1::{ApplyRequest, Document, EventsRequest};
     use tokio_stream::StreamExt as _;
@@ -742,11 +744,11 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "tests/upgrade.sh runs it"]
+    #[ignore = "tests/e2e/upgrade.sh runs it"]
     async fn upgrade_and_rollback_fail_no_call() {
         const BUDGET: &str = "[module.kinds]\nthreads = 1\nconcurrency = 8";
         let before = release();
-        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
+        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalance_moves=0"]).await;
         let mut calls = Vec::new();
         for index in 0..3 {
             calls.extend(replace(&mut fleet, index, FLEET).await);
@@ -767,13 +769,13 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "tests/upgrade.sh runs it"]
+    #[ignore = "tests/e2e/upgrade.sh runs it"]
     async fn cluster_of_two_versions_changes_kinds_and_fails_no_call() {
         const POOL: &str = "[module.kinds]\nkind = 'pool'\nmin = 2\nconcurrency = 8";
         let outside = outpost_tests::outside::Outside::start();
         let external = format!("[module.kinds]\nkind = 'external'\naddress = '{}'", outside.url());
         let before = release();
-        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalancing=0"]).await;
+        let mut fleet = Fleet::started(&before, 3, &["cluster.max_rebalance_moves=0"]).await;
         let mut calls = replace(&mut fleet, 0, FLEET).await;
         let load = load(&fleet, &[0, 1, 2], 10 * SECOND);
         for (text, kind) in [(POOL, "pool"), (&external, "external"), ("[default]", "exclusive")] {

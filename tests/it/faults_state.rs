@@ -15,7 +15,7 @@ use std::{net::IpAddr, time::Duration};
 use outpost_proto::admin::v1::{AbortMoveRequest, Cluster, MoveRequest};
 use outpost_tests::{
     database::Database,
-    history::{Callers, Figures, History, Losses, Outcome},
+    history::{Callers, History, HistoryStats, Losses, Outcome},
     processes::{Fleet, START, module, owner},
     store::v1::{AppendRequest, FillRequest, FollowRequest, ListRequest, ListResponse, store_client::StoreClient},
 };
@@ -31,15 +31,15 @@ const SECOND: Duration = Duration::from_secs(1);
 const ELECTION: Duration = Duration::from_secs(10);
 /// The tests are as long as it is. By default it is 8 s.
 const LEASE: Duration = Duration::from_secs(2);
-const SHORT_LEASE: &str = "cluster.lease=2s";
+const SHORT_LEASE: &str = "cluster.lease_duration=2s";
 /// How much longer than a lease it may take until others serve what a lost node hosted.
-const TAKE_OVER: Duration = Duration::from_secs(6);
+const FAILOVER: Duration = Duration::from_secs(6);
 /// How long it may take with the default lease, whatever else the node was.
 const PROMISED: Duration = Duration::from_secs(12);
 /// The limit of a call: longer than any take-over.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Modules go where the tests have them go.
-const STAY: &str = "cluster.max_rebalancing=0";
+const STAY: &str = "cluster.max_rebalance_moves=0";
 
 /// What becomes of the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Scene {
             Class::Checkpointed => "checkpointed".to_owned(),
             Class::Durable => database.insert(Database::at(here).await).address().to_string(),
         };
-        let checkpoints = format!("checkpoints.url=file://{}/checkpoints", fleet.folder().display());
+        let checkpoints = format!("checkpoints.url=file://{}/checkpoints", fleet.dir().display());
         for index in 0..fleet.nodes().len() {
             let node = fleet.node_mut(index);
             node.wrapper.extend(["env".to_owned(), format!("TEST_APP={told}")]);
@@ -149,24 +149,24 @@ impl Scene {
     async fn home(&self, at: usize, limit: Duration, by: impl Fn(&str) -> bool) -> (usize, Cluster) {
         let settled = |view: &Cluster| {
             let owner = owner(view, "store").filter(|owner| by(owner));
-            owner.is_some() && module(view, "store").is_some_and(|module| module.movement.is_none())
+            owner.is_some() && module(view, "store").is_some_and(|module| module.active_move.is_none())
         };
         let view = self.fleet.until(at, "the store to be served, and no move", limit, settled).await;
         (self.fleet.index(owner(&view, "store").unwrap()), view)
     }
 
     /// What holds whatever has happened.
-    async fn check(&self, history: &History, losses: Losses) -> Figures {
+    async fn check(&self, history: &History, losses: Losses) -> HistoryStats {
         let list = self.list(0).await;
-        let figures = history.kept(&list, losses).unwrap_or_else(|wrong| panic!("{wrong}"));
+        let stats = history.kept(&list, losses).unwrap_or_else(|wrong| panic!("{wrong}"));
         history.one_owner_at_a_time().unwrap_or_else(|wrong| panic!("{wrong}"));
         if losses == Losses::None {
             let registers = history.registers_are_right().unwrap_or_else(|wrong| panic!("{wrong}"));
             println!("{:?}: {registers} registers are linearizable", self.class);
         }
-        println!("{:?}: {figures}; {:?}", self.class, history.reasons());
+        println!("{:?}: {stats}; {:?}", self.class, history.reasons());
         self.fleet.one_leader_a_term();
-        figures
+        stats
     }
 }
 
@@ -246,7 +246,7 @@ async fn deaths_amid_moves(mut scene: Scene, victims: &[Victim], delays: &[u64])
             Victim::Target => target,
             Victim::Leader => leader,
         };
-        let begun = scene.fleet.begin_move(leader, "store", target).await.unwrap();
+        let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
         sleep(Duration::from_millis(delay)).await;
         scene.fleet.kill(dies).await;
         let killed = Instant::now();
@@ -259,7 +259,7 @@ async fn deaths_amid_moves(mut scene: Scene, victims: &[Victim], delays: &[u64])
         moved += usize::from(home == target);
         println!("{victim:?} {delay} ms after the move began: with {home}, served after {:?}", killed.elapsed());
         // A target may have been the owner by then, or have had the word.
-        let events = scene.fleet.events(at, "store", begun.index).await;
+        let events = scene.fleet.events(at, "store", started.index).await;
         if victim == Victim::Source
             || victim == Victim::Target
                 && events.iter().any(|event| ["moved", "assigned"].contains(&event.kind.as_str()))
@@ -298,26 +298,26 @@ async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
     while !scene.list(leader).await.ids.iter().any(|id| id == "long") {
         assert!(Instant::now() < end, "the call did not begin");
     }
-    let begun = scene.fleet.begin_move(leader, "store", target).await.unwrap();
-    abort(begun.index).await.unwrap();
+    let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
+    abort(started.index).await.unwrap();
     assert_eq!(scene.home(leader, START, |_| true).await.0, source);
     long.join_next().await.unwrap().unwrap().unwrap();
-    let unknown = abort(begun.index + 1_000_000).await.unwrap_err();
+    let unknown = abort(started.index + 1_000_000).await.unwrap_err();
     assert_eq!(unknown.code(), Code::FailedPrecondition, "{unknown:?}");
 
     // Too late for sure: the target serves.
-    let begun = scene.fleet.begin_move(leader, "store", target).await.unwrap();
+    let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
     let name = scene.fleet.node(target).name.clone();
     scene.home(leader, START, |owner| owner == name).await;
-    assert_eq!(abort(begun.index).await.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(abort(started.index).await.unwrap_err().code(), Code::FailedPrecondition);
     scene.fleet.move_module(leader, "store", source).await;
 
     let mut aborted = 0;
     let mut ended = 0;
     for delay in [0, 10, 25, 50, 100, 200, 400, 1000] {
-        let begun = scene.fleet.begin_move(leader, "store", target).await.unwrap();
+        let started = scene.fleet.start_move(leader, "store", target).await.unwrap();
         sleep(Duration::from_millis(delay)).await;
-        let given_up = abort(begun.index).await;
+        let given_up = abort(started.index).await;
         let (home, _) = scene.home(leader, START, |_| true).await;
         match given_up {
             Ok(_) => {
@@ -329,7 +329,7 @@ async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
                 assert_eq!(home, target, "{delay} ms: it could not be given up: {status:?}");
                 ended += 1;
                 scene.fleet.move_module(leader, "store", source).await;
-                let late = abort(begun.index).await.unwrap_err();
+                let late = abort(started.index).await.unwrap_err();
                 assert_eq!(late.code(), Code::FailedPrecondition, "{late:?}");
             }
         }
@@ -367,7 +367,8 @@ async fn only_one_of_abort_and_handover_or_of_two_moves_wins() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn move_cuts_off_long_calls_and_streams_resume_without_gap() {
-    let scene = Scene::start(Class::PreCopied, &["cluster.seal_timeout=500ms", "cluster.stream_grace=200ms"]).await;
+    let scene =
+        Scene::start(Class::PreCopied, &["cluster.seal_timeout=500ms", "cluster.stream_grace_period=200ms"]).await;
     scene.fill(MIB).await;
     let Roles { leader, source, target } = scene.roles().await;
     let callers = scene.callers();
@@ -466,7 +467,7 @@ async fn deaths(mut scene: Scene, lease: Duration, kills: usize) {
     for round in 0..kills {
         let Roles { leader, source, target } = scene.roles().await;
         // It may be the leader as well, at times: then one has to be elected before.
-        let (dies, limit) = if round % 3 == 2 { (leader, lease + ELECTION) } else { (source, lease + TAKE_OVER) };
+        let (dies, limit) = if round % 3 == 2 { (leader, lease + ELECTION) } else { (source, lease + FAILOVER) };
         let limit = limit.min(PROMISED);
         if dies == leader {
             scene.fleet.move_module(source, "store", leader).await;
@@ -547,7 +548,7 @@ async fn frozen(settings: &[&str], lease: Duration) {
     }
     scene.fleet.freeze(source);
     let froze = Instant::now();
-    let (_, after) = scene.home(leader, lease + TAKE_OVER + ELECTION, |owner| owner != name).await;
+    let (_, after) = scene.home(leader, lease + FAILOVER + ELECTION, |owner| owner != name).await;
     println!("taken over after {:?}", froze.elapsed());
     assert!(froze.elapsed() >= lease * 5 / 8, "before the lease could end");
     callers.more(200, LIMIT).await;

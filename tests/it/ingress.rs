@@ -20,7 +20,7 @@ use futures_util::FutureExt as _;
 use http::{HeaderMap, Method, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use outpost::{App, BoxError, Module, Node, Sources, StartError, StopReport};
+use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StopReport};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     CallCounters, Obedient, app,
@@ -80,8 +80,8 @@ impl Fixture {
     }
 }
 
-fn sources(settings: &[(&str, &str)]) -> Sources {
-    settings.iter().fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, value))
+fn sources(settings: &[(&str, &str)]) -> ConfigSources {
+    settings.iter().fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, value))
 }
 
 fn channel(address: SocketAddr) -> Channel {
@@ -107,10 +107,10 @@ async fn closed(stream: &mut TcpStream) -> Vec<u8> {
 /// A call that goes on until its sender is dropped, and gives an answer for each ask.
 async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Streaming<Answer>) {
     let (tx, rx) = mpsc::channel(1);
-    let mut answers = client.bidi(ReceiverStream::new(rx)).await.unwrap().into_inner();
+    let mut responses = client.bidi(ReceiverStream::new(rx)).await.unwrap().into_inner();
     tx.send(ask(Deed::Unspecified)).await.unwrap();
-    answers.message().await.unwrap().unwrap();
-    (tx, answers)
+    responses.message().await.unwrap().unwrap();
+    (tx, responses)
 }
 
 // Connections
@@ -132,7 +132,7 @@ async fn connection_without_a_timely_preface_is_closed() {
 async fn connection_over_the_limit_is_closed_while_all_others_are_busy() {
     let fixture = Fixture::new(&[("ingress.max_connections", "2"), ("ingress.preface_timeout", "60s")]).await;
     let first = open_call(&mut fixture.client()).await;
-    let (sender, mut answers) = open_call(&mut fixture.client()).await;
+    let (sender, mut responses) = open_call(&mut fixture.client()).await;
     let mut third = TcpStream::connect(fixture.address()).await.unwrap();
     assert_eq!(closed(&mut third).await, b"", "not served");
 
@@ -140,16 +140,16 @@ async fn connection_over_the_limit_is_closed_while_all_others_are_busy() {
     until("room for a connection", async || Raw::connect(fixture.address()).await.map_err(|error| error.to_string()))
         .await;
     sender.send(ask(Deed::Unspecified)).await.unwrap();
-    answers.message().await.expect("a busy connection is not touched");
+    responses.message().await.expect("a busy connection is not touched");
 }
 
 /// INV-14.
 #[tokio::test]
 async fn half_sent_requests_do_not_hold_all_connections() {
     let fixture = Fixture::new(&[("ingress.max_connections", "3"), ("ingress.message_timeout", "1h")]).await;
-    let (sender, mut answers) = open_call(&mut fixture.client()).await;
+    let (sender, mut responses) = open_call(&mut fixture.client()).await;
     let stranger = Stranger::connect(fixture.address()).await;
-    let _begun = [stranger.begin(UNARY, &[GRPC]).await, stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await];
+    let _started = [stranger.begin(UNARY, &[GRPC]).await, stranger.begin("POST /kinds.v1.Kinds/Bidi", &[GRPC]).await];
     let mut plain = TcpStream::connect(fixture.address()).await.unwrap();
     let head = format!("{UNARY} HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{{");
     plain.write_all(head.as_bytes()).await.unwrap();
@@ -162,7 +162,7 @@ async fn half_sent_requests_do_not_hold_all_connections() {
     within("the node to close a displaced connection", stranger.connection).await.unwrap();
     closed(&mut plain).await;
     sender.send(ask(Deed::Unspecified)).await.unwrap();
-    answers.message().await.expect("a busy connection is not touched");
+    responses.message().await.expect("a busy connection is not touched");
 }
 
 #[tokio::test]
@@ -171,14 +171,14 @@ async fn connection_without_ping_answers_is_closed() {
     let fixture = Fixture::new(&settings).await;
     let (mut silent, _) = Raw::connect(fixture.address()).await.unwrap();
     let (mut honest, _) = Raw::connect(fixture.address()).await.unwrap();
-    let answering = async {
+    let responding = async {
         loop {
             let ping = honest.find(|frame| frame.kind == kind::PING && frame.flags == 0).await.expect("open");
             honest.send(&frame(kind::PING, ACK, 0, &ping.payload)).await.expect("open");
         }
     };
     tokio::select! {
-        () = answering => {}
+        () = responding => {}
         _ = within("the node to close a dead connection", silent.closed()) => {}
     }
     honest.ping().await.expect("who answers pings stays");
@@ -211,7 +211,7 @@ impl CertificateFiles {
         self.directory.join("key.pem")
     }
 
-    fn sources(&self) -> Sources {
+    fn sources(&self) -> ConfigSources {
         let [certificate, key] = [self.certificate(), self.key()].map(|path| path.display().to_string());
         sources(&[("ingress.tls.certificate", &certificate), ("ingress.tls.key", &key)])
     }
@@ -318,7 +318,7 @@ async fn concurrent_streams_are_limited_and_limit_is_announced() {
 async fn oversized_headers_are_refused_and_other_calls_go_on() {
     let fixture = Fixture::new(&[]).await;
     let mut client = fixture.client();
-    let (tx, mut answers) = open_call(&mut client).await;
+    let (tx, mut responses) = open_call(&mut client).await;
     let with_header = |bytes: usize| {
         let mut request = Request::new(ask(Deed::Unspecified));
         request.metadata_mut().insert("big", "x".repeat(bytes).parse().unwrap());
@@ -331,8 +331,8 @@ async fn oversized_headers_are_refused_and_other_calls_go_on() {
         assert_eq!(status.metadata().get("outpost-reason").unwrap(), "headers-too-large", "{status:?}");
         assert!(status.message().contains("ingress.max_header_list_size"), "{status:?}");
         tx.send(ask(Deed::Unspecified)).await.unwrap();
-        let answer = answers.message().await.expect("the connection's other call is unharmed");
-        assert_eq!(answer.unwrap().text, "hello");
+        let response = responses.message().await.expect("the connection's other call is unharmed");
+        assert_eq!(response.unwrap().text, "hello");
     }
     fixture.seen.running(1).await;
 
@@ -375,9 +375,9 @@ async fn answer_before_the_end_of_a_browsers_request_announces_the_close() {
     let head = "POST /nowhere.v1.Nobody/Upload HTTP/1.1\r\nhost: node\r\ncontent-type: application/grpc-web\r\n\
                 content-length: 100000\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    let answer = String::from_utf8(closed(&mut stream).await).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("\r\ngrpc-status: 12\r\n"), "{answer}");
-    assert!(answer.contains("\r\nconnection: close\r\n"), "{answer}");
+    let response = String::from_utf8(closed(&mut stream).await).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains("\r\ngrpc-status: 12\r\n"), "{response}");
+    assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
 }
 
 /// nginx takes no headers of more than 4,000 bytes.
@@ -412,8 +412,8 @@ async fn old_connections_end_after_their_calls_or_the_grace() {
     within("news of the end", raw.find(|frame| frame.kind == kind::GOAWAY)).await.unwrap();
     within("the end", async { while raw.next().await.is_ok() {} }).await;
 
-    let (_asks, mut answers) = open_call(&mut fixture.client()).await;
-    let status = within("the end of the grace", answers.message()).await.unwrap_err();
+    let (_asks, mut responses) = open_call(&mut fixture.client()).await;
+    let status = within("the end of the grace", responses.message()).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status:?}");
     assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown", "{status:?}");
     fixture.client().unary(ask(Deed::Unspecified)).await.expect("the node serves new connections");
@@ -440,8 +440,8 @@ async fn compressed_requests_are_read() {
     let fixture = Fixture::new(&[]).await;
     for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Zstd] {
         let mut client = fixture.client().send_compressed(encoding);
-        let answer = client.unary(sized(100_000)).await.unwrap_or_else(|status| panic!("{encoding:?}: {status:?}"));
-        assert_eq!(answer.get_ref().payload.len(), 100_000);
+        let response = client.unary(sized(100_000)).await.unwrap_or_else(|status| panic!("{encoding:?}: {status:?}"));
+        assert_eq!(response.get_ref().payload.len(), 100_000);
     }
 }
 
@@ -454,8 +454,8 @@ async fn servers_own_rules_for_its_answers_hold() {
     let client = |node: &Node| KindsClient::new(channel(node.ingress_address()));
 
     let node = start(|server| server.send_compressed(CompressionEncoding::Gzip)).await;
-    let answer = client(&node).accept_compressed(CompressionEncoding::Gzip).unary(sized(1000)).await.unwrap();
-    assert_eq!(answer.metadata().get("grpc-encoding").unwrap(), "gzip");
+    let response = client(&node).accept_compressed(CompressionEncoding::Gzip).unary(sized(1000)).await.unwrap();
+    assert_eq!(response.metadata().get("grpc-encoding").unwrap(), "gzip");
     assert!(!client(&node).unary(sized(1000)).await.unwrap().metadata().contains_key("grpc-encoding"));
 
     let node = start(|server| server.max_encoding_message_size(500)).await;
@@ -568,7 +568,7 @@ fn frames(mut body: &[u8]) -> Vec<(u8, Vec<u8>)> {
 }
 
 /// The message of an answer that is OK.
-fn web_answer<T: Message + Default>(body: &[u8]) -> T {
+fn web_response<T: Message + Default>(body: &[u8]) -> T {
     let frames = frames(body);
     let [(0, message), (TRAILERS, trailers)] = frames.as_slice() else { panic!("{frames:?}") };
     let trailers = String::from_utf8_lossy(trailers).to_lowercase().replace(": ", ":");
@@ -585,8 +585,8 @@ fn web_code(headers: &HeaderMap, body: &[u8]) -> Option<Code> {
     Some(Code::from_bytes(code.as_bytes()))
 }
 
-fn assert_web_answer(body: &[u8]) {
-    assert_eq!(web_answer::<Answer>(body).text, "hello");
+fn assert_web_response(body: &[u8]) {
+    assert_eq!(web_response::<Answer>(body).text, "hello");
 }
 
 // The node's own services
@@ -601,8 +601,8 @@ async fn health_covers_every_service_and_reports_the_stop() {
     let mut health = HealthClient::new(channel(fixture.address()));
     let mut watches = Vec::new();
     for service in ["", "kinds.v1.Kinds", "kinds.v1.Relay", "grpc.health.v1.Health"] {
-        let answer = health.check(about(service)).await.unwrap_or_else(|status| panic!("`{service}`: {status:?}"));
-        assert_eq!(answer.get_ref().status(), ServingStatus::Serving, "{service}");
+        let response = health.check(about(service)).await.unwrap_or_else(|status| panic!("`{service}`: {status:?}"));
+        assert_eq!(response.get_ref().status(), ServingStatus::Serving, "{service}");
         let mut watch = health.watch(about(service)).await.unwrap().into_inner();
         assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::Serving, "{service}");
         watches.push((service, watch));
@@ -614,7 +614,7 @@ async fn health_covers_every_service_and_reports_the_stop() {
     assert!(unknown.message().now_or_never().is_none(), "the stream stays open");
 
     // A call keeps the node from ending before the watchers have heard.
-    let (tx, _answers) = open_call(&mut fixture.client()).await;
+    let (tx, _responses) = open_call(&mut fixture.client()).await;
     let mut stopping = JoinSet::new();
     stopping.spawn(fixture.node.stop());
     for (service, watch) in &mut watches {
@@ -653,8 +653,8 @@ macro_rules! reflect {
         let mut client = $module::server_reflection_client::ServerReflectionClient::new(channel($address));
         let mut ask = async |request| {
             let request = $module::ServerReflectionRequest { host: String::new(), message_request: Some(request) };
-            let mut answers = client.server_reflection_info(tokio_stream::once(request)).await?.into_inner();
-            Ok::<_, Status>(answers.message().await?.expect("an answer").message_response.expect("a response"))
+            let mut responses = client.server_reflection_info(tokio_stream::once(request)).await?.into_inner();
+            Ok::<_, Status>(responses.message().await?.expect("an answer").message_response.expect("a response"))
         };
         match ask(MessageRequest::ListServices(String::new())).await {
             Err(status) => Err(status),
@@ -720,14 +720,14 @@ async fn reflection_can_be_turned_off() {
 async fn module_sees_the_address_of_an_external_caller() {
     let certified = CertificateFiles::new("caller");
     for tls in [false, true] {
-        let sources = if tls { certified.sources() } else { Sources::on_free_ports() };
+        let sources = if tls { certified.sources() } else { ConfigSources::on_free_ports() };
         let node = app(Obedient::default()).start(&sources).await.unwrap();
         let who = || Ask { deed: Deed::TellCaller.into(), ..Ask::default() };
         let outside = match tls {
             true => certified.channel(node.ingress_address()),
             false => channel(node.ingress_address()),
         };
-        let heard = async |answer: Result<Response<Answer>, Status>| answer.unwrap().into_inner().text;
+        let heard = async |response: Result<Response<Answer>, Status>| response.unwrap().into_inner().text;
         assert_eq!(heard(KindsClient::new(outside.clone()).unary(who()).await).await, "127.0.0.1");
         let relayed = heard(RelayClient::new(outside).unary(who()).await).await;
         assert_eq!(relayed, "none", "the module that asked on behalf of somebody is in this process");

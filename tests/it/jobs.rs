@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
 struct Runs {
-    begun: watch::Sender<usize>,
+    started: watch::Sender<usize>,
     /// Whether a run that begins never ends.
     hangs: AtomicBool,
     panics: AtomicBool,
@@ -32,16 +32,16 @@ struct Runs {
 
 impl Runs {
     fn count(&self) -> usize {
-        *self.begun.borrow()
+        *self.started.borrow()
     }
 
     async fn reach(&self, count: usize) {
-        within("a run", self.begun.subscribe().wait_for(|begun| *begun >= count)).await.unwrap();
+        within("a run", self.started.subscribe().wait_for(|started| *started >= count)).await.unwrap();
     }
 
     async fn run(self: Arc<Self>) -> Result<(), BoxError> {
         let hangs = self.hangs.load(SeqCst);
-        self.begun.send_modify(|begun| *begun += 1);
+        self.started.send_modify(|started| *started += 1);
         assert!(!self.panics.load(SeqCst), "out of paper");
         if hangs { std::future::pending().await } else { Ok(()) }
     }
@@ -67,8 +67,8 @@ async fn start_with(runs: Runs, setup: Setup, register: fn(Module) -> Module) ->
         std::future::ready(Ok::<_, BoxError>(()))
     };
     let app = move || App::new("jobs", "1.0.0").add(register(Module::worker("office", new.clone())));
-    let cluster = setup.set("cluster.lease", "2s").start(app).await;
-    cluster.idle().await;
+    let cluster = setup.set("cluster.lease_duration", "2s").start(app).await;
+    cluster.wait_idle().await;
     (cluster, runs)
 }
 
@@ -79,7 +79,7 @@ async fn task(cluster: &TestCluster) -> SupervisedTask {
 }
 
 async fn run_now(cluster: &TestCluster, name: &str) -> Result<(), tonic::Status> {
-    let request = RunJobRequest { module: "office".to_owned(), name: name.to_owned(), by: String::new() };
+    let request = RunJobRequest { module: "office".to_owned(), name: name.to_owned(), author: String::new() };
     cluster.any_admin().run_job(request).await.map(drop)
 }
 
@@ -105,7 +105,7 @@ async fn last_run_is_remembered_through_moves_and_restarts() {
     let before = task(&cluster).await;
     cluster.add("n2").await;
     cluster.move_module("office", "n2").await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     let after = task(&cluster).await;
     assert_eq!([after.last_run_ms, after.next_run_ms], [before.last_run_ms, before.next_run_ms]);
     assert!(0 < after.last_run_ms && after.last_run_ms < after.next_run_ms && runs.count() == 2);
@@ -121,14 +121,14 @@ async fn run_that_a_crash_cuts_short_begins_again() {
     runs.hangs.store(false, SeqCst);
     cluster.kill("n2");
     runs.reach(2).await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(runs.count(), 2);
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
-    let (cluster, runs) = start(nodes(1).set("delivery.attempts", "2"), |it| it).await;
+    let (cluster, runs) = start(nodes(1).set("delivery.max_attempts", "2"), |it| it).await;
     let unknown = run_now(&cluster, "repot").await.unwrap_err();
     assert!(unknown.message().contains("it has no job `repot`; its jobs: report"), "{unknown}");
     runs.panics.store(true, SeqCst);
@@ -142,7 +142,7 @@ async fn failing_job_is_retried_and_shown_until_a_later_run_succeeds() {
     cluster.advance(DAY).await;
     assert_eq!(runs.count(), 3);
     cluster
-        .wait_until("no problem", |view| match &module(view, "office")?.troubles[..] {
+        .wait_until("no problem", |view| match &module(view, "office")?.runtime_problems[..] {
             [] => Ok(()),
             troubles => Err(troubles.join("\n")),
         })
@@ -168,7 +168,7 @@ async fn changed_expression_counts_from_the_deploy() {
 #[tokio::test]
 async fn run_that_hangs_times_out_and_the_job_continues() {
     let runs = Runs { timeout: Some(Duration::from_millis(100)), ..Runs::default() };
-    let (cluster, runs) = start_with(runs, nodes(1).set("delivery.attempts", "2"), |it| it).await;
+    let (cluster, runs) = start_with(runs, nodes(1).set("delivery.max_attempts", "2"), |it| it).await;
     runs.hangs.store(true, SeqCst);
     cluster.advance(DAY).await;
     assert_eq!(runs.count(), 2);
@@ -179,7 +179,7 @@ async fn run_that_hangs_times_out_and_the_job_continues() {
 
 #[tokio::test]
 async fn moves_and_stops_cost_a_long_run_no_attempt() {
-    let setup = nodes(2).set("delivery.attempts", "1").set("cluster.seal_timeout", "200ms");
+    let setup = nodes(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "200ms");
     let (mut cluster, runs) = start(setup, |it| it).await;
     cluster.move_module("office", "n2").await;
     runs.hangs.store(true, SeqCst);
@@ -192,7 +192,7 @@ async fn moves_and_stops_cost_a_long_run_no_attempt() {
     runs.hangs.store(false, SeqCst);
     cluster.stop("n2").await;
     runs.reach(4).await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(runs.count(), 4);
 }
 
@@ -211,12 +211,12 @@ async fn ticking(fleet: &Fleet, nodes: &[usize], count: usize) -> usize {
 #[tokio::test]
 #[ignore = "slow"]
 async fn paused_node_does_not_continue_a_run_that_another_has_taken_over() {
-    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &["cluster.lease=2s"]);
+    let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &["cluster.lease_duration=2s"]);
     for index in 0..3 {
         fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=job"].map(str::to_owned));
     }
     fleet.start_all().await;
-    let request = RunJobRequest { module: "office".to_owned(), name: "report".to_owned(), by: String::new() };
+    let request = RunJobRequest { module: "office".to_owned(), name: "report".to_owned(), author: String::new() };
     until("the request", async || fleet.admin(0).run_job(request.clone()).await.map_err(|it| it.to_string())).await;
     let paused = ticking(&fleet, &[0, 1, 2], 0).await;
     fleet.freeze(paused);
@@ -237,7 +237,9 @@ async fn two_jobs_of_one_name_fail_the_start() {
         }
         Ok::<_, BoxError>(())
     };
-    let started =
-        App::new("jobs", "1.0.0").add(Module::worker("office", new)).start(&outpost::Sources::on_free_ports()).await;
+    let started = App::new("jobs", "1.0.0")
+        .add(Module::worker("office", new))
+        .start(&outpost::ConfigSources::on_free_ports())
+        .await;
     assert!(started.unwrap_err().to_string().contains("there are two jobs `report`"));
 }

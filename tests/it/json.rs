@@ -1,4 +1,4 @@
-//! JSON at the ingress. `tests/connect.sh` has the official clients.
+//! JSON at the ingress. `tests/e2e/connect.sh` has the official clients.
 
 use std::net::SocketAddr;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::Response;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
-use outpost::{App, Sources};
+use outpost::{App, ConfigSources};
 use outpost_testkit::within;
 use outpost_tests::{Obedient, cluster::nodes, library, stranger::Stranger};
 use serde_json::{Value, json};
@@ -25,8 +25,8 @@ async fn send(to: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) 
     let request = headers.iter().fold(http::Request::builder().method(verb).uri(path), |request, (name, value)| {
         request.header(*name, value.as_bytes())
     });
-    let answer = sender.send_request(request.body(Full::<Bytes>::from(body.to_owned())).unwrap());
-    let (head, body) = within(line, answer).await.unwrap().into_parts();
+    let response = sender.send_request(request.body(Full::<Bytes>::from(body.to_owned())).unwrap());
+    let (head, body) = within(line, response).await.unwrap().into_parts();
     Response::from_parts(head, String::from_utf8_lossy(&body.collect().await.unwrap().to_bytes()).into_owned())
 }
 
@@ -43,10 +43,10 @@ fn error(response: &Response<String>) -> String {
 #[tokio::test]
 async fn each_node_serves_json_wherever_the_module_is() {
     let cluster = nodes(2).start(|| library::app(Obedient::default())).await;
-    for at in cluster.names().iter().map(|node| cluster.node(node).ingress_address()) {
-        let answer = send(at, UNARY, &[JSON, ("echo-a", "1")], r#"{"text":"hi","count":2}"#).await;
+    for at in cluster.node_names().iter().map(|node| cluster.node(node).ingress_address()) {
+        let response = send(at, UNARY, &[JSON, ("echo-a", "1")], r#"{"text":"hi","count":2}"#).await;
         assert_eq!(
-            (answer.body().as_str(), answer.headers()["echo-a"].as_bytes()),
+            (response.body().as_str(), response.headers()["echo-a"].as_bytes()),
             (r#"{"text":"hi","number":"2"}"#, &b"1"[..])
         );
 
@@ -71,7 +71,7 @@ async fn each_node_serves_json_wherever_the_module_is() {
 
 #[tokio::test]
 async fn a_wrong_request_learns_the_remedy() {
-    let sources = Sources::on_free_ports().set("ingress.max_message_size", "2KiB");
+    let sources = ConfigSources::on_free_ports().set("ingress.max_message_size", "2KiB");
     let node = library::app(Obedient::default()).start(&sources).await.unwrap();
     let form = ("content-type", "application/x-www-form-urlencoded");
     for (line, headers, body, status, text) in [
@@ -115,16 +115,17 @@ async fn a_wrong_request_learns_the_remedy() {
 
 #[tokio::test]
 async fn a_private_module_refuses_json_before_it_is_read() {
-    let node = App::new("library", "1").add(library::private_module()).start(&Sources::on_free_ports()).await.unwrap();
+    let node =
+        App::new("library", "1").add(library::private_module()).start(&ConfigSources::on_free_ports()).await.unwrap();
     for line in ["POST /library.v1.Library/Get", "POST /v1/books/a:publish"] {
         let refused = send(node.ingress_address(), line, &[JSON], "no JSON").await;
-        assert_eq!(refused.headers()["trailer-outpost-reason"], "not-for-clients");
+        assert_eq!(refused.headers()["trailer-outpost-reason"], "client-denied");
     }
 }
 
 #[tokio::test]
 async fn only_pages_of_listed_origins_may_call() {
-    let sources = Sources::on_free_ports().set("ingress.allowed_origins", r#"["https://shop.example"]"#);
+    let sources = ConfigSources::on_free_ports().set("ingress.allowed_origins", r#"["https://shop.example"]"#);
     let node = library::app(Obedient::default()).start(&sources).await.unwrap();
     let at = node.ingress_address();
     for (origin, may) in [("https://shop.example", true), ("https://other.example", false), ("null", false)] {
@@ -137,9 +138,9 @@ async fn only_pages_of_listed_origins_may_call() {
         ] {
             let headers =
                 [("content-type", content_type), ("origin", origin), ("access-control-request-method", "POST")];
-            let answer = send(at, line, &headers, "").await;
-            assert_eq!(answer.status(), if may { 200 } else { 403 }, "{line} from {origin}");
-            assert_eq!(answer.headers().contains_key("access-control-allow-origin"), may, "{line} from {origin}");
+            let response = send(at, line, &headers, "").await;
+            assert_eq!(response.status(), if may { 200 } else { 403 }, "{line} from {origin}");
+            assert_eq!(response.headers().contains_key("access-control-allow-origin"), may, "{line} from {origin}");
         }
     }
     let page = ("origin", "https://own.example");
@@ -154,8 +155,8 @@ async fn only_pages_of_listed_origins_may_call() {
 
 #[tokio::test]
 async fn a_setting_says_which_unknown_names_are_errors() {
-    for (setting, statuses) in [("ignore", [200, 200]), ("ignore-fields", [200, 400]), ("refuse", [400, 400])] {
-        let sources = Sources::on_free_ports().set("ingress.json_unknown_names", setting);
+    for (setting, statuses) in [("ignore", [200, 200]), ("ignore-fields", [200, 400]), ("reject", [400, 400])] {
+        let sources = ConfigSources::on_free_ports().set("ingress.json_unknown_names", setting);
         let node = library::app(Obedient::default()).start(&sources).await.unwrap();
         for (body, status) in [r#"{"txet":"a"}"#, r#"{"deed":"FAIL"}"#].into_iter().zip(statuses) {
             assert_eq!(send(node.ingress_address(), UNARY, &[JSON], body).await.status(), status, "{setting}: {body}");
@@ -166,7 +167,7 @@ async fn a_setting_says_which_unknown_names_are_errors() {
 #[tokio::test]
 async fn get_is_refused_only_for_a_real_byte_of_body() {
     const GET: &str = "GET /library.v1.Library/Get?encoding=json&message=%7B%22int32%22:1%7D";
-    let sources = Sources::on_free_ports().set("ingress.message_timeout", "500ms");
+    let sources = ConfigSources::on_free_ports().set("ingress.message_timeout", "500ms");
     let node = library::app(Obedient::default()).start(&sources).await.unwrap();
     let stranger = Stranger::connect(node.ingress_address()).await;
     let unended = stranger.begin(GET, &[]).await;
@@ -178,12 +179,12 @@ async fn get_is_refused_only_for_a_real_byte_of_body() {
         exchange.finish(body);
         assert_eq!(exchange.reply().await.verdict(), expected, "{line} with {body:?}");
     }
-    assert_eq!(unended.reply().await.verdict(), "504 slow-request");
+    assert_eq!(unended.reply().await.verdict(), "504 request-timeout");
 }
 
 #[tokio::test]
 async fn rules_serve_bodies_of_any_type_and_heads() {
-    let node = library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
+    let node = library::app(Obedient::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
     let stranger = Stranger::connect(node.ingress_address()).await;
     let scan = stranger.call("PUT /v1/scans/a", &[("content-type", "image/png")], vec![0xff, 0]).await;
     assert_eq!((scan.field("content-type"), scan.body.as_slice()), ("image/png", &[0xff, 0][..]));
@@ -198,20 +199,20 @@ async fn rules_serve_bodies_of_any_type_and_heads() {
 
 #[tokio::test]
 async fn the_error_of_a_rule_is_a_status_with_readable_details() {
-    let node = library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
-    let answer = send(node.ingress_address(), "GET /v1/books/1", &[("refuse", "LENT")], "").await;
+    let node = library::app(Obedient::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
+    let response = send(node.ingress_address(), "GET /v1/books/1", &[("refuse", "LENT")], "").await;
     let details = json!([{"@type": "type.googleapis.com/google.rpc.ErrorInfo", "reason": "LENT", "domain": "library"}]);
     let error = json!({"code": 404, "status": "NOT_FOUND", "message": "no such book", "details": details});
     let status = json!({"code": 5, "message": "no such book", "details": details, "error": error});
-    assert_eq!((answer.status().as_u16(), serde_json::from_str::<Value>(answer.body()).unwrap()), (404, status));
+    assert_eq!((response.status().as_u16(), serde_json::from_str::<Value>(response.body()).unwrap()), (404, status));
 }
 
 #[tokio::test]
 async fn a_client_that_leaves_ends_its_call() {
     let kinds = Obedient::default();
-    let node = library::app(kinds.clone()).start(&Sources::on_free_ports()).await.unwrap();
+    let node = library::app(kinds.clone()).start(&ConfigSources::on_free_ports()).await.unwrap();
     tokio::select! {
-        answer = send(node.ingress_address(), UNARY, &[JSON], r#"{"deed":"DEED_HANG"}"#) => panic!("{answer:?}"),
+        response = send(node.ingress_address(), UNARY, &[JSON], r#"{"deed":"DEED_HANG"}"#) => panic!("{response:?}"),
         () = kinds.seen.running(1) => {}
     }
     kinds.seen.running(0).await;

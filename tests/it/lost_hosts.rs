@@ -18,7 +18,7 @@ use crate::external::verdict;
 async fn start(rules: &str, hosts: usize) -> (TestCluster, Arc<Ledger>) {
     let ledger = Arc::new(Ledger::default());
     let shared = Arc::clone(&ledger);
-    let setup = nodes(4).voters(1).set("cluster.max_voters", "1").set("cluster.lease", "2s");
+    let setup = nodes(4).voters(1).set("cluster.max_voters", "1").set("cluster.lease_duration", "2s");
     let setup = setup.set("node.labels.role", "host").set_on("n1", "node.labels.role", "caller");
     let cluster = setup.start_each(move |node| deliveries::stateless_app(node, &shared)).await;
     cluster.apply(&format!("[module.deliveries]\nrequire = {{ role = 'host' }}\n{rules}")).await;
@@ -33,20 +33,20 @@ async fn call_ends_two_hosts(rules: &str, hosts: usize) {
     let call = handle.idempotent(Work { text: "poison".into(), deed: Deed::Hold.into(), ..Work::default() });
     let kills = async {
         for run in 0..2 {
-            ledger.begun("poison", run + 1).await;
+            ledger.started("poison", run + 1).await;
             cluster.kill(&ledger.runs("poison")[run]);
         }
-        ledger.begun("poison", 3).await;
+        ledger.started("poison", 3).await;
     };
     let status = tokio::select! {
-        answer = within("the end of the call", call) => answer.unwrap_err(),
+        response = within("the end of the call", call) => response.unwrap_err(),
         () = kills => panic!("the call has reached a third host"),
     };
-    assert_eq!(verdict(&status), (Code::Internal, "hosts-lost", "unknown"), "{status}");
+    assert_eq!(verdict(&status), (Code::Internal, "poison-call", "unknown"), "{status}");
     let method = "/delivery.v1.Deliveries/Idempotent";
     assert!(status.message().contains(method), "{status}");
     let names_it = |view: &Cluster| {
-        let troubles = &module(view, "deliveries")?.troubles;
+        let troubles = &module(view, "deliveries")?.runtime_problems;
         troubles.iter().any(|it| it.contains(method)).then_some(()).ok_or_else(|| format!("{troubles:?}"))
     };
     cluster.wait_until("the method in the status", names_it).await;

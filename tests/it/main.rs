@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers are tests too")]
 
+mod broadcast;
 mod callers;
 mod calls;
 mod checkpoints;
@@ -11,6 +12,7 @@ mod delivery;
 mod dns;
 mod examples;
 mod external;
+mod failover;
 mod faults;
 mod faults_state;
 mod ingress;
@@ -34,10 +36,8 @@ mod start;
 mod state;
 mod status;
 mod supervision;
-mod take_over;
 mod testkit;
 mod tidy;
-mod topics;
 mod traces;
 mod trust;
 mod versions;

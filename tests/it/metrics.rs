@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
-use outpost::{App, BoxError, Module, Node, Sources, StartError, StateClass};
+use outpost::{App, BoxError, ConfigSources, Module, Node, StartError, StateClass};
 use outpost_proto::keys::metadata::CALL_ID;
 use outpost_tests::{
     Obedient, app,
@@ -27,8 +27,8 @@ fn ask(deed: Deed) -> Ask {
 }
 
 /// The settings of a node that can be scraped.
-fn sources() -> Sources {
-    Sources::on_free_ports().set("metrics.listen", "127.0.0.1:0")
+fn sources() -> ConfigSources {
+    ConfigSources::on_free_ports().set("metrics.listen", "127.0.0.1:0")
 }
 
 async fn alone() -> Node {
@@ -82,8 +82,8 @@ async fn exposed_metrics_match_their_documentation() {
     let cluster = cluster::secured_nodes(2, &authority)
         .set("external.outside.address", "http://127.0.0.1:1")
         .set("metrics.listen", "127.0.0.1:0")
-        .set("store.url", "sqlite:{folder}/store.db")
-        .set("supervision.stall", "50ms")
+        .set("store.url", "sqlite:{dir}/store.db")
+        .set("supervision.stall_threshold", "50ms")
         .set_on("n1", "ingress.tls.certificate", files.certificate.to_str().unwrap())
         .set_on("n1", "ingress.tls.key", files.key.to_str().unwrap())
         .start_each(program)
@@ -99,7 +99,7 @@ async fn exposed_metrics_match_their_documentation() {
 
     put(&cluster, "counter", "n1").await;
     cluster.handle::<CounterHandle>("n1").add(Step { key: "ada".to_owned(), ..Step::default() }).await.unwrap();
-    until(cluster.node("n1"), "outpost_module_store_seconds_total", &[], |_| true).await;
+    until(cluster.node("n1"), "outpost_module_store_wait_seconds_total", &[], |_| true).await;
     cluster.move_module("source", "n1").await;
     let note = post::v1::Batch { key: "ada".to_owned(), notes: 1, ..Default::default() };
     cluster.handle::<post::v1::SourceHandle>("n1").publish(note).await.unwrap();
@@ -107,14 +107,14 @@ async fn exposed_metrics_match_their_documentation() {
     cluster.apply("[module.relay]\nkind = 'pool'").await;
     until(cluster.node("n1"), "outpost_pool_demand", &[], |_| true).await;
     let target = cluster.host_of("store").await;
-    until(cluster.node(&target), "outpost_module_state_taken_bytes", &[("module", "store")], |bytes| {
+    until(cluster.node(&target), "outpost_module_state_received_bytes", &[("module", "store")], |bytes| {
         bytes >= f64::from(1 << 20)
     })
     .await;
     until(cluster.node(&target), "outpost_module_checkpoint_age_seconds", &[("module", "store")], |_| true).await;
     until(cluster.node("n1"), "outpost_module_stalls_total", &[("module", "kinds")], |stalls| stalls > 0.0).await;
     let _topic = cluster.node("n1").broadcast::<Step>();
-    until(cluster.node("n1"), "outpost_live_subscribers", &[], |_| true).await;
+    until(cluster.node("n1"), "outpost_broadcast_subscribers", &[], |_| true).await;
     let n1 = scrape(cluster.node("n1")).await;
     let n2 = scrape(cluster.node("n2")).await;
     let mut exposed: BTreeMap<String, String> = BTreeMap::new();
@@ -138,8 +138,8 @@ async fn exposed_metrics_match_their_documentation() {
     let a_day = |left: Option<f64>| left.is_some_and(|left| (80_000.0..86_400.0).contains(&left));
     assert!(a_day(soon(&n1, "node")) && a_day(soon(&n2, "node")));
     assert!(soon(&n1, "ingress").is_some_and(|left| left > 86_400.0) && soon(&n2, "ingress").is_none());
-    assert_eq!(n1.sum("outpost_gossip_key_info", &[("use", "seal")]), 1.0);
-    assert_eq!(n1.sum("outpost_trust_files_unusable", &[]), 0.0);
+    assert_eq!(n1.sum("outpost_gossip_key_info", &[("use", "encrypt")]), 1.0);
+    assert_eq!(n1.sum("outpost_trust_invalid_files", &[]), 0.0);
     assert!(n1.sum("outpost_gossip_sent_datagrams_total", &[]) > 0.0);
     assert!(n1.sum("outpost_gossip_received_datagrams_total", &[]) > 0.0);
 }
@@ -173,13 +173,13 @@ async fn scrape_without_openmetrics_gets_prometheus_text_format() {
 
 #[tokio::test]
 async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
-    let node = app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap();
+    let node = app(Obedient::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
     assert_eq!(node.metrics_address(), None);
-    let open = Sources::on_free_ports().set("metrics.listen", "0.0.0.0:0");
+    let open = ConfigSources::on_free_ports().set("metrics.listen", "0.0.0.0:0");
     let error = app(Obedient::default()).start(&open).await.unwrap_err();
     assert!(matches!(error, StartError::Config(_)), "{error:?}");
-    assert!(error.to_string().contains("metrics.plaintext_beyond_loopback = true"), "{error}");
-    let named = open.set("metrics.plaintext_beyond_loopback", "true");
+    assert!(error.to_string().contains("metrics.allow_plaintext = true"), "{error}");
+    let named = open.set("metrics.allow_plaintext", "true");
     let node = app(Obedient::default()).start(&named).await.unwrap();
     assert!(node.metrics_address().is_some());
 }
@@ -187,7 +187,7 @@ async fn metrics_port_is_opt_in_and_loopback_unless_allowed() {
 #[tokio::test]
 async fn metrics_are_served_before_the_node_has_joined() {
     let at = ports::reserve();
-    let waiting = Sources::on_free_ports().set("metrics.listen", &at.to_string());
+    let waiting = ConfigSources::on_free_ports().set("metrics.listen", &at.to_string());
     // Two of the three are never there.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
     tokio::select! {
@@ -230,12 +230,12 @@ async fn calls_are_counted_by_origin_and_errors_by_code() {
     let inside = || until(&node, "outpost_module_calls_in_flight", &kinds, |inside| inside == 1.0);
     let outside = || until(&node, "outpost_module_calls_in_flight", &kinds, |inside| inside == 0.0);
     tokio::select! {
-        answer = client.unary(ask(Deed::Hang)) => panic!("it hangs: {answer:?}"),
+        response = client.unary(ask(Deed::Hang)) => panic!("it hangs: {response:?}"),
         () = inside() => {}
     }
     outside().await;
     tokio::select! {
-        answer = handle.unary(ask(Deed::Hang)) => panic!("it hangs: {answer:?}"),
+        response = handle.unary(ask(Deed::Hang)) => panic!("it hangs: {response:?}"),
         () = inside() => {}
     }
     outside().await;
@@ -344,28 +344,28 @@ async fn remote_call_is_counted_at_both_nodes() {
     assert_eq!(n2.sum("outpost_remote_calls_total", &[("module", "kinds"), ("code", "OK")]), 9.0);
     assert_eq!(n2.sum("outpost_remote_call_duration_seconds_count", &kinds), 11.0);
     assert_eq!(n1.sum("outpost_remote_calls_total", &[("module", "relay"), ("code", "OK")]), 1.0);
-    assert!(n2.sum("outpost_link_up", &[("peer", "n1"), ("connection", "carrier")]) == 1.0);
-    assert!(n2.sum("outpost_link_connects_total", &[("peer", "n1"), ("connection", "carrier")]) >= 1.0);
+    assert!(n2.sum("outpost_link_up", &[("peer", "n1"), ("connection", "mux")]) == 1.0);
+    assert!(n2.sum("outpost_link_connects_total", &[("peer", "n1"), ("connection", "mux")]) >= 1.0);
 }
 
 #[tokio::test]
 async fn policy_refusals_are_counted_also_in_audit_mode() {
-    let folder = tempfile::tempdir().unwrap();
-    let policy = folder.path().join("policy.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let policy = dir.path().join("policy.toml");
     fs::write(&policy, "[relay]\nclients = [\"anyone\"]\nmodules = []\n[kinds]\nclients = []\nmodules = []\n").unwrap();
     for (mode, refused, audited) in [("enforce", 1.0, 0.0), ("audit", 0.0, 1.0)] {
-        let sources = sources().set("callers.policy", policy.to_str().unwrap()).set("callers.mode", mode);
+        let sources = sources().set("auth.policy", policy.to_str().unwrap()).set("auth.mode", mode);
         let node = app(Obedient::default()).start(&sources).await.unwrap();
         let channel = cluster::connection(node.ingress_address());
-        let answers = [
+        let responses = [
             KindsClient::new(channel.clone()).unary(ask(Deed::Unspecified)).await.map(drop),
             RelayClient::new(channel).unary(ask(Deed::Unspecified)).await.map(drop),
         ];
-        assert_eq!(answers.iter().all(Result::is_err), mode == "enforce", "{answers:?}");
+        assert_eq!(responses.iter().all(Result::is_err), mode == "enforce", "{responses:?}");
         let page = scrape(&node).await;
         for reason in ["client", "module"] {
             let of = |name| page.sum(name, &[("reason", reason)]);
-            assert_eq!(of("outpost_policy_refused_calls_total"), refused, "{mode}: {reason}");
+            assert_eq!(of("outpost_policy_rejected_calls_total"), refused, "{mode}: {reason}");
             assert_eq!(of("outpost_policy_audited_calls_total"), audited, "{mode}: {reason}");
         }
         let denied = page.sum("outpost_ingress_calls_total", &[("module", "kinds"), ("code", "PERMISSION_DENIED")]);
@@ -379,7 +379,7 @@ async fn policy_refusals_are_counted_also_in_audit_mode() {
 async fn metrics_show_leader_voters_and_live_nodes() {
     let mut cluster = nodes(3).voters(3).set("metrics.listen", "127.0.0.1:0").start(|| app(Obedient::default())).await;
     let view = cluster.view_at("n1").await;
-    for name in cluster.names() {
+    for name in cluster.node_names() {
         let node = cluster.node(&name);
         let leads = f64::from(u8::from(name == view.leader));
         until(node, "outpost_placement_leader", &[], |leader| leader == leads).await;
@@ -396,7 +396,7 @@ async fn metrics_show_leader_voters_and_live_nodes() {
     let gone = view.leader.clone();
     let term = view.term as f64;
     cluster.kill(&gone);
-    let left = cluster.names();
+    let left = cluster.node_names();
     for name in &left {
         let node = cluster.node(name);
         until(node, "outpost_placement_term", &[], |now| now > term).await;
@@ -420,7 +420,7 @@ async fn move_is_counted_once_and_instance_metric_follows() {
     let to = cluster.node_without("store").await;
     let changes = async |change: &str| {
         let mut changes = 0.0;
-        for name in cluster.names() {
+        for name in cluster.node_names() {
             let page = scrape(cluster.node(&name)).await;
             changes += page.sum("outpost_placement_changes_total", &[("change", change)]);
         }
@@ -439,7 +439,7 @@ async fn move_is_counted_once_and_instance_metric_follows() {
     })
     .await;
     assert_eq!(scrape(cluster.node(&to)).await.sum("outpost_move_pause_duration_seconds_count", &[]), 0.0);
-    for (change, expected) in [("move_begun", 1.0), ("handed_over", before + 1.0), ("moved", before + 1.0)] {
+    for (change, expected) in [("move_started", 1.0), ("handed_over", before + 1.0), ("moved", before + 1.0)] {
         outpost_testkit::until(change, async || match changes(change).await {
             count if count == expected => Ok(()),
             count => Err(format!("{count}, not {expected}")),
@@ -467,13 +467,13 @@ async fn expiry_metric_follows_a_replaced_certificate() {
     let expiry = "outpost_certificate_expiry_timestamp_seconds";
     let before = scrape(node).await.get(expiry, &[]).unwrap();
     let (certificate, key) = authority.issue(&outpost_tests::authority::node("n1"), Kind::Lasting);
-    let folder = cluster::trust_of(&cluster, "n1");
-    outpost_tests::authority::replace(&folder.join("n1.pem"), &certificate);
-    outpost_tests::authority::replace(&folder.join("n1.key"), &key);
+    let dir = cluster::trust_of(&cluster, "n1");
+    outpost_tests::authority::replace(&dir.join("n1.pem"), &certificate);
+    outpost_tests::authority::replace(&dir.join("n1.key"), &key);
     until(node, expiry, &[], |now| now > before + 8.0 * 86400.0).await;
     // And one that is none is told.
-    outpost_tests::authority::replace(&folder.join("n1.pem"), "no certificate");
-    until(node, "outpost_trust_files_unusable", &[], |unusable| unusable == 1.0).await;
+    outpost_tests::authority::replace(&dir.join("n1.pem"), "no certificate");
+    until(node, "outpost_trust_invalid_files", &[], |unusable| unusable == 1.0).await;
 }
 
 /// A program without modules has no lines for any.

@@ -26,7 +26,7 @@ use crate::external::explains;
 async fn assert_avoided(cluster: &TestCluster, from: &str, host: &str) {
     let kinds: KindsHandle = cluster.handle(from);
     let calls = stream::iter(0..100).map(|_| kinds.unary(Ask::default())).buffer_unordered(4);
-    let failed = calls.filter(|answer| std::future::ready(answer.is_err())).count().await;
+    let failed = calls.filter(|response| std::future::ready(response.is_err())).count().await;
     // A slow machine may outlast the first ejection.
     assert!((5..=16).contains(&failed), "{failed} calls from {from} have failed");
     let shows = |view: &_| {

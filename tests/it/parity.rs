@@ -8,7 +8,7 @@ mod web;
 use std::{pin::Pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use outpost::{App, BoxError, Budget, Handle as _, Module, Node, Sources};
+use outpost::{App, BoxError, Budget, ConfigSources, Handle as _, Module, Node};
 use outpost_tests::{
     CallCounters, Marker, Obedient, app,
     cluster::{Setup, TestCluster, nodes},
@@ -48,7 +48,7 @@ enum Layout {
     /// A handle on a module in this process that has threads of its own and a limit of calls.
     HandleToOwnThreads,
     /// A stock tonic client over a socket, whose unary method has proved quick. It runs in the task of the connection.
-    ClientOfQuickMethod,
+    ClientOfInlineMethod,
     /// As `HandleToOtherNode`, but each unary request is too large for the lane of small calls.
     HandleOverBulkLane,
     /// A handle on an external module. Its server is the ingress of another cluster.
@@ -67,14 +67,14 @@ impl Layout {
         Self::ChannelToOtherNode,
         Self::ClientToOtherNode,
         Self::HandleToOwnThreads,
-        Self::ClientOfQuickMethod,
+        Self::ClientOfInlineMethod,
         Self::HandleOverBulkLane,
         Self::HandleToExternal,
     ];
 
     /// Whether a tonic channel of the caller's own enforces the deadline too.
     fn has_tonic_channel(self) -> bool {
-        matches!(self, Self::ClientOverSocket | Self::ClientToOtherNode | Self::ClientOfQuickMethod)
+        matches!(self, Self::ClientOverSocket | Self::ClientToOtherNode | Self::ClientOfInlineMethod)
     }
 
     /// Whether the module is on another node than the caller.
@@ -86,8 +86,8 @@ impl Layout {
     }
 
     /// Whether unary calls run in the task of their connection.
-    fn is_quick(self) -> bool {
-        matches!(self, Self::ClientOfQuickMethod | Self::HandleToOtherNode)
+    fn runs_inline(self) -> bool {
+        matches!(self, Self::ClientOfInlineMethod | Self::HandleToOtherNode)
     }
 }
 
@@ -195,8 +195,8 @@ impl Fixture {
             _ => app(kinds.clone()),
         };
         // The speed of the machine must not choose the path.
-        let quick = if layout.is_quick() { "1h" } else { "0s" };
-        let setup = nodes(if layout.is_apart() { 2 } else { 1 }).set("supervision.quick", quick);
+        let inline_threshold = if layout.runs_inline() { "1h" } else { "0s" };
+        let setup = nodes(if layout.is_apart() { 2 } else { 1 }).set("supervision.inline_threshold", inline_threshold);
         let setup =
             if layout == Layout::HandleOverBulkLane { setup.set("metrics.listen", "127.0.0.1:0") } else { setup };
         let cluster = setup.start(move || change(program())).await;
@@ -232,13 +232,13 @@ impl Fixture {
             Layout::HandleOverSocket => {
                 (Kinds::Handle(KindsHandle::over(socket())), Relay::Handle(RelayHandle::over(socket())))
             }
-            Layout::ClientOverSocket | Layout::ClientToOtherNode | Layout::ClientOfQuickMethod => {
+            Layout::ClientOverSocket | Layout::ClientToOtherNode | Layout::ClientOfInlineMethod => {
                 (Kinds::OverSocket(KindsClient::new(socket())), Relay::OverSocket(RelayClient::new(socket())))
             }
         };
         let trials = match layout {
             Layout::HandleOverBulkLane => open_bulk_lane(&kinds, node).await,
-            _ if layout.is_quick() => prove_quick(&kinds, &obedient.seen).await,
+            _ if layout.runs_inline() => warm_up_inline(&kinds, &obedient.seen).await,
             _ => 0,
         };
         Self { layout, cluster, _stranger: stranger, kinds, relay, obedient, trials }
@@ -250,7 +250,7 @@ impl Fixture {
 }
 
 /// Calls until two calls in a row have run in the same task, and returns the number of calls.
-async fn prove_quick(kinds: &Kinds, seen: &CallCounters) -> usize {
+async fn warm_up_inline(kinds: &Kinds, seen: &CallCounters) -> usize {
     for calls in 1..100 {
         let before = seen.last_task();
         kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
@@ -321,16 +321,16 @@ async fn messages_arrive_whole() {
     everywhere(async |fixture| {
         let kinds = &fixture.kinds;
         let sent = Ask { payload: vec![42; 3 << 20], ..ask(Deed::Unspecified) };
-        let answer = kinds.unary(sent.clone().into_request()).await.unwrap().into_inner();
-        assert_eq!(answer, Answer { text: "hello".into(), number: 2, payload: sent.payload });
+        let response = kinds.unary(sent.clone().into_request()).await.unwrap().into_inner();
+        assert_eq!(response, Answer { text: "hello".into(), number: 2, payload: sent.payload });
 
-        let answers = kinds.server_stream(ask(Deed::Unspecified).into_request()).await.unwrap().into_inner();
-        let answers: Vec<_> = answers.map(Result::unwrap).collect().await;
-        assert_eq!(answers.len(), 2);
-        assert_eq!(answers[1].payload, vec![7; 1000]);
+        let responses = kinds.server_stream(ask(Deed::Unspecified).into_request()).await.unwrap().into_inner();
+        let responses: Vec<_> = responses.map(Result::unwrap).collect().await;
+        assert_eq!(responses.len(), 2);
+        assert_eq!(responses[1].payload, vec![7; 1000]);
 
-        let answer = kinds.client_stream(Request::new(asks((0..50).map(|_| ask(Deed::Unspecified))))).await.unwrap();
-        assert_eq!((answer.get_ref().number, answer.get_ref().text.len()), (50, 250));
+        let response = kinds.client_stream(Request::new(asks((0..50).map(|_| ask(Deed::Unspecified))))).await.unwrap();
+        assert_eq!((response.get_ref().number, response.get_ref().text.len()), (50, 250));
     })
     .await;
 }
@@ -340,13 +340,13 @@ async fn both_sides_of_a_stream_talk_in_turn() {
     everywhere(async |fixture| {
         let (tx, rx) = tokio::sync::mpsc::channel(1);
         let asks: Asks = Box::pin(ReceiverStream::new(rx));
-        let mut answers = fixture.kinds.bidi(Request::new(asks)).await.unwrap().into_inner();
+        let mut responses = fixture.kinds.bidi(Request::new(asks)).await.unwrap().into_inner();
         for turn in 0..10 {
             tx.send(Ask { text: turn.to_string(), ..ask(Deed::Unspecified) }).await.unwrap();
-            assert_eq!(answers.next().await.unwrap().unwrap().text, turn.to_string());
+            assert_eq!(responses.next().await.unwrap().unwrap().text, turn.to_string());
         }
         drop(tx);
-        assert!(answers.next().await.is_none());
+        assert!(responses.next().await.is_none());
     })
     .await;
 }
@@ -393,16 +393,16 @@ async fn a_status_arrives_with_its_details_and_metadata() {
         assert_failure(&kinds.unary(ask(Deed::Fail).into_request()).await.unwrap_err());
         assert_failure(&kinds.client_stream(Request::new(asks([ask(Deed::Fail)]))).await.unwrap_err());
 
-        let mut answers = kinds.server_stream(ask(Deed::Fail).into_request()).await.unwrap().into_inner();
-        assert!(answers.next().await.unwrap().is_ok());
-        assert!(answers.next().await.unwrap().is_ok());
-        assert_failure(&answers.next().await.unwrap().unwrap_err());
-        assert!(answers.next().await.is_none(), "an error is the end");
+        let mut responses = kinds.server_stream(ask(Deed::Fail).into_request()).await.unwrap().into_inner();
+        assert!(responses.next().await.unwrap().is_ok());
+        assert!(responses.next().await.unwrap().is_ok());
+        assert_failure(&responses.next().await.unwrap().unwrap_err());
+        assert!(responses.next().await.is_none(), "an error is the end");
 
         let both = asks([ask(Deed::Fail), ask(Deed::Unspecified)]);
-        let mut answers = kinds.bidi(Request::new(both)).await.unwrap().into_inner();
-        assert_failure(&answers.next().await.unwrap().unwrap_err());
-        assert!(answers.next().await.is_none(), "an error is the end");
+        let mut responses = kinds.bidi(Request::new(both)).await.unwrap().into_inner();
+        assert_failure(&responses.next().await.unwrap().unwrap_err());
+        assert!(responses.next().await.is_none(), "an error is the end");
     })
     .await;
 }
@@ -449,7 +449,7 @@ async fn cancelled_upload_does_not_look_complete() {
             };
             // The call is dropped, which cancels it.
             tokio::select! {
-                answer = fixture.kinds.client_stream(Request::new(asks)) => panic!("{answer:?}"),
+                response = fixture.kinds.client_stream(Request::new(asks)) => panic!("{response:?}"),
                 () = sending => {}
             }
             fixture.seen().running(0).await;
@@ -479,9 +479,9 @@ async fn panic_ends_one_call_and_hides_its_text() {
         };
         assert_hidden(&kinds.unary(ask(Deed::Panic).into_request()).await.unwrap_err());
         assert_hidden(&kinds.client_stream(Request::new(asks([ask(Deed::Panic)]))).await.unwrap_err());
-        let answers = kinds.server_stream(ask(Deed::Panic).into_request()).await.unwrap().into_inner();
-        let answers: Vec<_> = answers.collect().await;
-        let (last, before) = answers.split_last().unwrap();
+        let responses = kinds.server_stream(ask(Deed::Panic).into_request()).await.unwrap().into_inner();
+        let responses: Vec<_> = responses.collect().await;
+        let (last, before) = responses.split_last().unwrap();
         assert_hidden(last.as_ref().unwrap_err());
         // On a wire, answers that wait for more to share a frame with are lost in the panic.
         assert!(before.iter().all(Result::is_ok) && before.len() <= 2, "{before:?}");
@@ -491,7 +491,7 @@ async fn panic_ends_one_call_and_hides_its_text() {
         assert!(kinds.unary(ask(Deed::Unspecified).into_request()).await.is_ok(), "the module serves on");
         fixture.seen().running(0).await;
         let modules: Vec<_> =
-            fixture.cluster.names().iter().flat_map(|n| fixture.cluster.node(n).describe().modules).collect();
+            fixture.cluster.node_names().iter().flat_map(|n| fixture.cluster.node(n).describe().modules).collect();
         let panics =
             |name| modules.iter().filter(|module| module.name == name).map(|module| module.panics).sum::<u64>();
         assert_eq!((panics("kinds"), panics("relay")), (4, 0), "each is counted once, where it happened");
@@ -521,15 +521,15 @@ async fn deadline_ends_the_call_for_caller_and_module() {
         assert_late(&kinds.client_stream(within(asks([ask(Deed::Hang)]), short)).await.unwrap_err());
         fixture.seen().running(0).await;
 
-        let mut answers = kinds.server_stream(within(ask(Deed::Hang), short)).await.unwrap().into_inner();
-        assert!(answers.next().await.unwrap().is_ok());
-        assert!(answers.next().await.unwrap().is_ok());
-        assert_late(&answers.next().await.unwrap().unwrap_err());
-        assert!(answers.next().await.is_none());
+        let mut responses = kinds.server_stream(within(ask(Deed::Hang), short)).await.unwrap().into_inner();
+        assert!(responses.next().await.unwrap().is_ok());
+        assert!(responses.next().await.unwrap().is_ok());
+        assert_late(&responses.next().await.unwrap().unwrap_err());
+        assert!(responses.next().await.is_none());
         fixture.seen().running(0).await;
 
-        let mut answers = kinds.bidi(within(asks([ask(Deed::Hang)]), short)).await.unwrap().into_inner();
-        assert_late(&answers.next().await.unwrap().unwrap_err());
+        let mut responses = kinds.bidi(within(asks([ask(Deed::Hang)]), short)).await.unwrap().into_inner();
+        assert_late(&responses.next().await.unwrap().unwrap_err());
         fixture.seen().running(0).await;
     })
     .await;
@@ -540,9 +540,9 @@ async fn a_stream_that_never_pauses_ends_at_its_deadline() {
     everywhere(async |fixture| {
         let endless = Ask { count: u32::MAX, payload: Vec::new(), ..ask(Deed::Unspecified) };
         let mut limit = Duration::from_millis(500);
-        let mut answers = loop {
+        let mut responses = loop {
             match fixture.kinds.server_stream(within(endless.clone(), limit)).await {
-                Ok(answers) => break answers.into_inner(),
+                Ok(responses) => break responses.into_inner(),
                 // All nodes share this thread, and the stream keeps it busy. So the deadline may pass before the headers arrive.
                 Err(late) if matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled) => limit *= 2,
                 Err(status) => panic!("{status:?}"),
@@ -550,12 +550,12 @@ async fn a_stream_that_never_pauses_ends_at_its_deadline() {
             assert!(limit <= Duration::from_secs(4), "the stream holds its own headers back");
         };
         let status = loop {
-            if let Err(status) = answers.next().await.unwrap() {
+            if let Err(status) = responses.next().await.unwrap() {
                 break status;
             }
         };
         assert_eq!(status.code(), Code::DeadlineExceeded);
-        drop(answers);
+        drop(responses);
         fixture.seen().running(0).await;
     })
     .await;
@@ -597,18 +597,18 @@ async fn dropping_a_call_ends_it_in_the_module() {
         let client_stream = kinds.client_stream(Request::new(asks([hang()])));
         dropped_while_running(client_stream, seen).await;
 
-        let mut answers = kinds.server_stream(hang().into_request()).await.unwrap().into_inner();
-        assert!(answers.next().await.unwrap().is_ok());
+        let mut responses = kinds.server_stream(hang().into_request()).await.unwrap().into_inner();
+        assert!(responses.next().await.unwrap().is_ok());
         seen.running(1).await;
-        drop(answers);
+        drop(responses);
         seen.running(0).await;
 
         // A stock client of hyper's sends on while its stream of requests is open, whoever still listens.
         if !fixture.layout.has_tonic_channel() {
             let open = || -> Asks { Box::pin(tokio_stream::pending()) };
-            let answers = kinds.bidi(Request::new(open())).await.unwrap().into_inner();
+            let responses = kinds.bidi(Request::new(open())).await.unwrap().into_inner();
             seen.running(1).await;
-            drop(answers);
+            drop(responses);
             seen.running(0).await;
             dropped_while_running(kinds.client_stream(Request::new(open())), seen).await;
         }
@@ -629,12 +629,12 @@ async fn dropped_while_running(call: impl Future<Output = Result<Response<Answer
 async fn difference_message_size_limit_spares_direct_calls() {
     everywhere(async |fixture| {
         let sent = Ask { payload: vec![42; 5 << 20], ..ask(Deed::Unspecified) };
-        let answer = fixture.kinds.unary(sent.into_request()).await;
+        let response = fixture.kinds.unary(sent.into_request()).await;
         match fixture.layout {
             Layout::Direct | Layout::HandleToOwnThreads => {
-                assert_eq!(answer.unwrap().into_inner().payload.len(), 5 << 20)
+                assert_eq!(response.unwrap().into_inner().payload.len(), 5 << 20)
             }
-            _ => assert_eq!(answer.unwrap_err().code(), Code::ResourceExhausted),
+            _ => assert_eq!(response.unwrap_err().code(), Code::ResourceExhausted),
         }
     })
     .await;
@@ -659,7 +659,7 @@ async fn an_interceptor_sees_every_call() {
     };
     let node = App::new("kinds", "1")
         .add(Module::new("kinds", factory).public())
-        .start(&Sources::on_free_ports())
+        .start(&ConfigSources::on_free_ports())
         .await
         .unwrap();
     let handle: KindsHandle = node.handle().unwrap();

@@ -41,7 +41,7 @@ async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
     cluster.hosts_of("deliveries", 2).await;
     let calls = join_all((0..5).map(|_| handle.once(held("job"))));
     let watch = async {
-        ledger.begun("job", 4).await;
+        ledger.started("job", 4).await;
         scrape::until(cluster.node("n1"), "outpost_pool_demand", &[], |calls| calls >= 5.0).await;
         let mut hosts = ledger.runs("job");
         hosts.sort();
@@ -58,17 +58,17 @@ async fn calls_take_free_hosts_then_wait_and_then_are_refused() {
 async fn pool_without_a_fitting_node_says_what_it_lacks() {
     let (cluster, handle, _) = pool(nodes(1), "queue_timeout = '1s'").await;
     cluster.hosts_of("deliveries", 0).await;
-    let (answer, ()) = tokio::join!(handle.once(Work::default()), explains(&cluster, "deliveries", "gpu"));
-    let status = answer.unwrap_err();
+    let (response, ()) = tokio::join!(handle.once(Work::default()), explains(&cluster, "deliveries", "gpu"));
+    let status = response.unwrap_err();
     assert!(verdict(&status).1 == "pool-full" && status.message().contains("hosts: 0"), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
-    let setup = nodes(1).set("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {folder}/wanted"]"#);
-    let (mut cluster, handle, ledger) = pool(setup, "max = 2\nidle = '300ms'").await;
+    let setup = nodes(1).set("pools.deliveries.command", r#"["sh", "-c", "echo {hosts} >> {dir}/wanted"]"#);
+    let (mut cluster, handle, ledger) = pool(setup, "max = 2\nidle_timeout = '300ms'").await;
     cluster.hosts_of("deliveries", 0).await;
-    let file = cluster.folder().join("wanted");
+    let file = cluster.dir().join("wanted");
     let hook_hears = async |hosts: &str| {
         let heard = || std::fs::read_to_string(&file).unwrap_or_default();
         until("the hook", async || Some(heard()).filter(|it| it.lines().last() != Some(hosts)).map_or(Ok(()), Err))
@@ -80,7 +80,7 @@ async fn pool_grows_from_nothing_tells_its_hook_and_shrinks() {
         for node in ["n2", "n3"] {
             cluster.add(node).await;
         }
-        ledger.begun("job", 2).await;
+        ledger.started("job", 2).await;
         ledger.let_go();
     };
     assert!(tokio::join!(calls, provide).0.iter().all(Result::is_ok));
@@ -101,14 +101,15 @@ async fn failing_hook_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_host_is_reported_or_tried_again_as_the_method_says() {
-    let (mut cluster, handle, ledger) = pool(nodes(2).set("cluster.lease", "3s"), "min = 1\nconcurrency = 2").await;
+    let (mut cluster, handle, ledger) =
+        pool(nodes(2).set("cluster.lease_duration", "3s"), "min = 1\nconcurrency = 2").await;
     assert_eq!(cluster.host_of("deliveries").await, "n2");
     let crash = async {
-        ledger.begun("once", 1).await;
-        ledger.begun("again", 1).await;
+        ledger.started("once", 1).await;
+        ledger.started("again", 1).await;
         cluster.add("n3").await;
         cluster.kill("n2");
-        ledger.begun("again", 2).await;
+        ledger.started("again", 2).await;
         ledger.let_go();
     };
     let (once, again, ()) = tokio::join!(handle.once(held("once")), handle.idempotent(held("again")), crash);
@@ -127,7 +128,7 @@ async fn end_of_a_caller_cancels_its_call_and_frees_its_seat() {
     let hang = || Ask { deed: v1::Deed::Hang.into(), ..Ask::default() };
     let [second, third] = ["n2", "n3"].map(|node| cluster.handle::<KindsHandle>(node));
     tokio::select! {
-        answer = second.unary(hang()) => panic!("{answer:?}"),
+        response = second.unary(hang()) => panic!("{response:?}"),
         () = kinds.seen.running(1) => {}
     }
     kinds.seen.running(0).await;
@@ -154,7 +155,7 @@ async fn module_becomes_a_pool_and_back_without_a_failed_call() {
     cluster.apply("[default]").await;
     cluster.host_of("kinds").await;
     load.more(50).await;
-    load.stop().await.assert_all_answered();
+    load.stop().await.assert_all_responded();
 }
 
 #[tokio::test]
@@ -168,8 +169,8 @@ async fn nodes_label_their_hardware_and_wrong_rules_are_refused() {
         ("kind = 'pool'\nmin = 3\nmax = 2", "at least `min`"),
         ("require = { cpus = '>1' }", "the only comparison is `>=NUMBER`"),
         ("kind = 'external'\npin = { node = 'n1', reason = 'x' }", "is on no node"),
-        ("idle = '1s'", "are for `kind = "),
-        ("kind = 'external'\nlose_state = true", "needs an `address`"),
+        ("idle_timeout = '1s'", "are for `kind = "),
+        ("kind = 'external'\ndiscard_state = true", "needs an `address`"),
     ] {
         let status = cluster.try_apply(&format!("[module.deliveries]\n{rules}")).await.unwrap_err();
         assert!(status.message().contains(remedy), "{status}");

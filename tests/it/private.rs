@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost::{App, BoxError, Entities, Module, Sources};
+use outpost::{App, BoxError, ConfigSources, Entities, Module};
 use outpost_tests::{
     Obedient,
     cluster::{connection, nodes},
@@ -34,7 +34,7 @@ fn app(kinds: Module) -> App {
 fn assert_refused<T: std::fmt::Debug>(response: Result<T, Status>, text: &str) {
     let status = response.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
-    assert_eq!(status.metadata().get("outpost-reason").unwrap(), "not-for-clients");
+    assert_eq!(status.metadata().get("outpost-reason").unwrap(), "client-denied");
     assert!(status.message().contains(text), "{status:?}");
 }
 
@@ -62,7 +62,7 @@ async fn reflected(channel: Channel, service: &str) -> Result<Vec<String>, Statu
 async fn module_is_closed_to_clients_on_every_node_and_open_to_modules() {
     let cluster = nodes(2).start(|| app(kinds())).await;
     cluster.move_module("relay", &cluster.node_without("kinds").await).await;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let response = KindsClient::new(cluster.client(&node)).unary(Ask::default()).await;
         assert_refused(response, r#"register the module with `.public_methods(["Unary"])`"#);
         assert_eq!(reflected(cluster.client(&node), "kinds.v1.Kinds").await.unwrap_err().code(), Code::NotFound);
@@ -75,7 +75,7 @@ async fn module_is_closed_to_clients_on_every_node_and_open_to_modules() {
 #[tokio::test]
 async fn only_listed_methods_are_public() {
     for name in ["Unary", "Kinds/Unary", "kinds.v1.Kinds/Unary"] {
-        let node = app(kinds().public_methods([name])).start(&Sources::on_free_ports()).await.unwrap();
+        let node = app(kinds().public_methods([name])).start(&ConfigSources::on_free_ports()).await.unwrap();
         let channel = connection(node.ingress_address());
         let mut client = KindsClient::new(channel.clone());
         client.unary(Ask::default()).await.unwrap();
@@ -89,7 +89,7 @@ async fn only_listed_methods_are_public() {
 async fn policy_does_not_open_a_private_module() {
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "kinds.clients = ['anyone']").unwrap();
-    let sources = Sources::on_free_ports().set("callers.policy", policy.path().to_str().unwrap());
+    let sources = ConfigSources::on_free_ports().set("auth.policy", policy.path().to_str().unwrap());
     let node = app(kinds()).start(&sources).await.unwrap();
     assert_refused(KindsClient::new(connection(node.ingress_address())).unary(Ask::default()).await, "is private");
 }
@@ -97,7 +97,7 @@ async fn policy_does_not_open_a_private_module() {
 /// In a rollout, the host may be newer than the node that a client calls, and may have a new subscriber.
 #[tokio::test]
 async fn node_does_not_forward_a_method_that_it_does_not_know() {
-    let node = app(kinds().public()).start(&Sources::on_free_ports()).await.unwrap();
+    let node = app(kinds().public()).start(&ConfigSources::on_free_ports()).await.unwrap();
     let mut client = tonic::client::Grpc::new(connection(node.ingress_address()));
     client.ready().await.unwrap();
     let path = http::uri::PathAndQuery::from_static("/kinds.v1.Kinds/OnNewEvent");
@@ -110,7 +110,7 @@ async fn node_does_not_forward_a_method_that_it_does_not_know() {
 #[tokio::test]
 async fn client_cannot_forge_an_event() {
     let app = App::new("post", "1").add(post::journal(&Arc::default()));
-    let node = app.start(&Sources::on_free_ports()).await.unwrap();
+    let node = app.start(&ConfigSources::on_free_ports()).await.unwrap();
     let mut client = JournalClient::new(connection(node.ingress_address()));
     client.hold(Switch::default()).await.unwrap();
     assert_refused(client.on_note(Note::default()).await, "this method is internal");
@@ -128,14 +128,14 @@ async fn declaration_that_could_expose_a_method_by_accident_fails_the_start() {
         (journal().public_methods(["Sink/Hold"]), "no method `Sink/Hold`"),
     ];
     for (module, problem) in cases {
-        let error = App::new("app", "1").add(module).start(&Sources::on_free_ports()).await.unwrap_err();
+        let error = App::new("app", "1").add(module).start(&ConfigSources::on_free_ports()).await.unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");
     }
 }
 
 #[tokio::test]
 async fn stranger_cannot_refund_or_create_an_order_in_the_shop() {
-    let cluster = nodes(1).set("store.url", "sqlite:{folder}/store.db").start(shop::app).await;
+    let cluster = nodes(1).set("store.url", "sqlite:{dir}/store.db").start(shop::app).await;
     assert_refused(PaymentClient::new(cluster.client("n1")).refund(RefundRequest::default()).await, "is private");
     assert_refused(OrdersClient::new(cluster.client("n1")).create(OrdersCreateRequest::default()).await, "is private");
 }

@@ -130,9 +130,9 @@ fn ask(deed: Deed) -> Ask {
 async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Streaming<Answer>) {
     let (tx, rx) = mpsc::channel(1);
     tx.send(ask(Deed::Unspecified)).await.unwrap();
-    let mut answers = client.bidi(ReceiverStream::new(rx)).await.unwrap().into_inner();
-    answers.message().await.unwrap().unwrap();
-    (tx, answers)
+    let mut responses = client.bidi(ReceiverStream::new(rx)).await.unwrap().into_inner();
+    responses.message().await.unwrap().unwrap();
+    (tx, responses)
 }
 
 // Signals
@@ -141,14 +141,14 @@ async fn open_call(client: &mut KindsClient<Channel>) -> (mpsc::Sender<Ask>, Str
 async fn a_signal_ends_the_program_after_its_calls() {
     for signal in ["TERM", "INT"] {
         let mut server = Server::start(&[]).await;
-        let (tx, mut answers) = open_call(&mut server.client()).await;
+        let (tx, mut responses) = open_call(&mut server.client()).await;
         server.signal(signal).await;
         server.logs("stopping").await;
         tx.send(ask(Deed::Unspecified)).await.unwrap();
-        assert_eq!(answers.message().await.expect("the call goes on").unwrap().text, "hello");
+        assert_eq!(responses.message().await.expect("the call goes on").unwrap().text, "hello");
         assert_eq!(server.child.try_wait().unwrap(), None, "it waits for the call");
         drop(tx);
-        assert_eq!(answers.message().await.expect("the call ends well"), None);
+        assert_eq!(responses.message().await.expect("the call ends well"), None);
         assert_eq!(server.exit_code().await, Some(0), "{signal}: {}", server.log());
     }
 }
@@ -157,34 +157,34 @@ async fn a_signal_ends_the_program_after_its_calls() {
 async fn a_second_signal_ends_the_program_at_once() {
     for (first, second, code) in [("TERM", "TERM", 143), ("INT", "INT", 130), ("INT", "TERM", 143)] {
         let mut server = Server::start(&[]).await;
-        let (_tx, mut answers) = open_call(&mut server.client()).await;
+        let (_tx, mut responses) = open_call(&mut server.client()).await;
         server.signal(first).await;
         server.logs("stopping").await;
         server.signal(second).await;
         assert_eq!(server.exit_code().await, Some(code), "{first}, {second}: {}", server.log());
         let line = server.logs("calls were cut off").await;
         assert!(line.contains("module=kinds calls=1"), "{line}");
-        answers.message().await.expect_err("the call was cut");
+        responses.message().await.expect_err("the call was cut");
     }
 }
 
 #[tokio::test]
 async fn calls_that_do_not_end_are_cut_at_the_timeout() {
     let mut server = Server::start(&["--set", "node.stop_timeout=200ms"]).await;
-    let (_tx, _answers) = open_call(&mut server.client()).await;
+    let (_tx, _responses) = open_call(&mut server.client()).await;
     let _silent = TcpStream::connect(&server.address).await.unwrap();
     server.signal("TERM").await;
     assert_eq!(server.exit_code().await, Some(0), "{}", server.log());
     let line = server.logs("calls were cut off").await;
     assert!(line.contains("module=kinds calls=1"), "{line}");
     let line = server.logs("stopped at the deadline").await;
-    assert!(line.contains("calls_cut=1"), "{line}");
+    assert!(line.contains("calls_cancelled=1"), "{line}");
 }
 
 /// To end it would help nobody, and would lose what all of its modules have in memory.
 #[tokio::test]
 async fn blocked_sole_node_keeps_running_and_names_the_module() {
-    let server = Server::start(&["--set", "node.worker_threads=1", "--set", "supervision.stuck=1s"]).await;
+    let server = Server::start(&["--set", "node.worker_threads=1", "--set", "supervision.stuck_threshold=1s"]).await;
     let mut client = server.client();
     let mut calls = JoinSet::new();
     calls.spawn(async move { client.unary(ask(Deed::Block)).await });
@@ -201,7 +201,7 @@ async fn invalid_settings_are_named_and_exit_with_2() {
         (&["--set", "ingress.listn=127.0.0.1:0"][..], &["ingress.listn", "did you mean `ingress.listen`?"][..]),
         (&["--listen", "somewhere"], &["flag --listen", "`ingress.listen", "127.0.0.1:7000"]),
         (&["--log", "shop=loud"], &["flag --log", "`log.filter"]),
-        (&["--listen", "0.0.0.0:0"], &["flag --listen", "ingress.plaintext_beyond_loopback"]),
+        (&["--listen", "0.0.0.0:0"], &["flag --listen", "ingress.allow_plaintext"]),
         (&["--config", "absent.toml"], &["absent.toml"]),
         (&["config", "--set", "modules.kinds.a=1"], &["`kinds` takes no configuration"]),
     ] {
@@ -350,8 +350,8 @@ async fn panic_text_is_logged_and_hidden_from_clients() {
     let status = client.unary(ask(Deed::Panic)).await.unwrap_err();
     assert_eq!(status.code(), Code::Internal);
     assert!(!format!("{status:?}").contains("secret"), "{status:?}");
-    let mut answers = client.server_stream(ask(Deed::Panic)).await.unwrap().into_inner();
-    let status = answers.message().await.unwrap_err();
+    let mut responses = client.server_stream(ask(Deed::Panic)).await.unwrap().into_inner();
+    let status = responses.message().await.unwrap_err();
     assert!(!format!("{status:?}").contains("secret"), "{status:?}");
     server.logs("a call panicked").await;
     assert!(server.log().contains("a secret that must not leave the process"), "{}", server.log());
@@ -382,8 +382,8 @@ async fn closed_log_pipe_ends_no_listener() {
     client.unary(ask(Deed::Unspecified)).await.expect("the connection that was there stays");
     drop(client);
     until("another connection to be served", async || {
-        let answer = server.client().unary(ask(Deed::Unspecified)).await;
-        answer.map_err(|status| format!("{status:?}"))
+        let response = server.client().unary(ask(Deed::Unspecified)).await;
+        response.map_err(|status| format!("{status:?}"))
     })
     .await;
 }
@@ -432,8 +432,8 @@ async fn ingress_recovers_after_running_out_of_file_descriptors() {
     before.unary(ask(Deed::Unspecified)).await.expect("a connection that was there is served");
 
     drop(held);
-    let answer = within("a new connection to be served", server.client().unary(ask(Deed::Unspecified))).await;
-    answer.expect("it serves again");
+    let response = within("a new connection to be served", server.client().unary(ask(Deed::Unspecified))).await;
+    response.expect("it serves again");
     server.signal("TERM").await;
     assert_eq!(server.exit_code().await, Some(0), "{}", server.log());
 }

@@ -41,7 +41,7 @@ fn ledger(is_broken: Arc<AtomicBool>) -> App {
 #[tokio::test]
 async fn node_with_a_wrong_store_is_not_ready() {
     let setup = probed(1).set_on("wrong", "store.url", UNREACHABLE_STORE);
-    let mut cluster = setup.set_on("other", "store.url", "sqlite:{folder}/other.db").start(durable).await;
+    let mut cluster = setup.set_on("other", "store.url", "sqlite:{dir}/other.db").start(durable).await;
     no_problem(&cluster).await;
     for node in ["wrong", "other"] {
         cluster.add(node).await;
@@ -113,7 +113,7 @@ async fn nodes_without_a_shared_store_get_ready() {
 #[ignore = "slow"]
 async fn failover_of_a_module_does_not_excuse_a_node_that_cannot_start_it() {
     let program = |node: &str| ledger(Arc::new(AtomicBool::new(node == "n3")));
-    let mut cluster = probed(2).voters(1).set("cluster.lease", "8s").start_each(program).await;
+    let mut cluster = probed(2).voters(1).set("cluster.lease_duration", "8s").start_each(program).await;
     cluster.move_module("ledger", "n2").await;
     cluster.add("n3").await;
     only_problem(&cluster, "n1", "ledger: on n3, the node is not ready").await;
@@ -133,12 +133,12 @@ async fn node_is_not_ready_until_it_can_write_checkpoints() {
         let notes = Module::new("notes", async |_: State<SerdeState<u64>>| Ok::<_, BoxError>(Nothing));
         App::new("shop", "1").add(notes.state(StateClass::Checkpointed { every: std::time::Duration::from_secs(60) }))
     };
-    let mut cluster = probed(1).set_on("n2", "checkpoints.url", "file://{folder}/broken").start(program).await;
+    let mut cluster = probed(1).set_on("n2", "checkpoints.url", "file://{dir}/broken").start(program).await;
     cluster.host_of("notes").await;
     // A file is where the node needs the cluster's folder.
-    let folder = cluster.folder().join("broken");
-    let obstacle = folder.join(cluster.view_at("n1").await.id);
-    std::fs::create_dir(&folder).unwrap();
+    let dir = cluster.dir().join("broken");
+    let obstacle = dir.join(cluster.view_at("n1").await.id);
+    std::fs::create_dir(&dir).unwrap();
     std::fs::write(&obstacle, "").unwrap();
     cluster.add("n2").await;
     let problem = only_problem(&cluster, "n1", "notes: on n2, the node is not ready").await;

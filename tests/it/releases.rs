@@ -54,7 +54,7 @@ enum Engine {
 
 /// The folder of one node, and its store.
 struct Data {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     /// Without it, the store is SQLite, in the folder.
     postgres: Option<Postgres>,
 }
@@ -93,14 +93,14 @@ async fn write(data: &Data) {
         auctions.bid(BidRequest { id: id.into(), bidder: "ada".into(), cents }).await.unwrap();
     }
     auctions.close(LotId { id: "mug".into() }).await.unwrap();
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(cluster.stop("n1").await, StopReport::default());
 }
 
 async fn read(data: &Data) {
     let (mailbox, letters) = mpsc::channel::<Letter>();
     let mailer = Mailer(Box::new(move |letter| mailbox.send(letter).map_err(|_| Status::internal("the test is over"))));
-    let has_log = data.folder.path().join("placement.redb").exists();
+    let has_log = data.dir.path().join("placement.redb").exists();
     let cluster = data.start(mailer).await;
     if has_log {
         read_log_and_checkpoint(&cluster).await;
@@ -114,10 +114,10 @@ async fn read(data: &Data) {
 
     assert_eq!(owed().await, 500, "the entity");
 
-    cluster.idle().await;
+    cluster.wait_idle().await;
     let retry = ChangeDeliveriesRequest { module: "auctions".into(), ..ChangeDeliveriesRequest::default() };
     cluster.any_admin().change_deliveries(retry).await.unwrap();
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(mails(), ["A mug is yours for 500 cents"], "the event");
 
     cluster.advance(CENTURY).await;
@@ -128,17 +128,17 @@ async fn read(data: &Data) {
 async fn read_log_and_checkpoint(cluster: &TestCluster) {
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner();
     assert!(history.versions.iter().any(|version| version.document.contains("replicated")), "the log: {history:?}");
-    let answer = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
-    assert_eq!(answer.get_ref().value, 42, "the checkpoint");
+    let response = StoreClient::new(cluster.client("n1")).get(GetRequest { key: "answer".into() }).await.unwrap();
+    assert_eq!(response.get_ref().value, 42, "the checkpoint");
 }
 
 async fn adopt(cluster: &TestCluster) {
     for name in ["auctions", "billing"] {
-        let advice = |view: &Cluster| advised(&module(view, name)?.troubles).ok_or_else(String::new);
+        let advice = |view: &Cluster| advised(&module(view, name)?.runtime_problems).ok_or_else(String::new);
         let from = cluster.wait_until("the advice", advice).await;
-        cluster.any_admin().adopt(AdoptRequest { module: name.to_owned(), from, by: String::new() }).await.unwrap();
+        cluster.any_admin().adopt(AdoptRequest { module: name.to_owned(), from, author: String::new() }).await.unwrap();
     }
-    cluster.idle().await;
+    cluster.wait_idle().await;
 }
 
 fn app() -> App {
@@ -153,22 +153,22 @@ impl Data {
             Engine::Sqlite => None,
             Engine::Postgres => Some(Postgres::start().await?),
         };
-        Some(Self { folder: tempfile::tempdir().unwrap(), postgres })
+        Some(Self { dir: tempfile::tempdir().unwrap(), postgres })
     }
 
     async fn start(&self, mailer: Mailer) -> TestCluster {
         let setup = nodes(1)
             .provide(mailer)
-            .set("node.data_dir", &self.folder.path().to_string_lossy())
+            .set("node.data_dir", &self.dir.path().to_string_lossy())
             .set("store.url", &self.postgres.as_ref().map(Postgres::url).unwrap_or_default())
-            .set("cluster.lease", "2s")
-            .set("delivery.attempts", "1");
+            .set("cluster.lease_duration", "2s")
+            .set("delivery.max_attempts", "1");
         setup.start(app).await
     }
 
     fn pack(&self, archive: &Path) {
         if let Some(postgres) = &self.postgres {
-            fs::write(self.folder.path().join(DUMP), postgres.dump()).unwrap();
+            fs::write(self.dir.path().join(DUMP), postgres.dump()).unwrap();
         }
         self.tar("-czf", archive);
     }
@@ -176,13 +176,13 @@ impl Data {
     async fn unpack(&self, archive: &Path) {
         self.tar("-xzf", archive);
         if let Some(postgres) = &self.postgres {
-            postgres.sql(&fs::read_to_string(self.folder.path().join(DUMP)).unwrap()).await;
+            postgres.sql(&fs::read_to_string(self.dir.path().join(DUMP)).unwrap()).await;
         }
     }
 
     fn tar(&self, mode: &str, archive: &Path) {
         let mut tar = Command::new("tar");
-        tar.current_dir(self.folder.path()).arg("--numeric-owner").arg(mode).arg(archive).arg(".");
+        tar.current_dir(self.dir.path()).arg("--numeric-owner").arg(mode).arg(archive).arg(".");
         assert!(tar.status().unwrap().success(), "{tar:?}");
     }
 }

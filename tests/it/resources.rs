@@ -1,6 +1,6 @@
 //! Tests resources, modules without a service, a program's own metrics and traces, and internal methods.
 
-use outpost::{BoxError, Config, Module, Resource, Sources};
+use outpost::{BoxError, Config, ConfigSources, Module, Resource};
 use outpost_testkit::until;
 use outpost_tests::{
     cluster::nodes,
@@ -27,7 +27,7 @@ async fn modules_without_a_service_share_their_node_s_resource_and_move() {
 
 #[tokio::test]
 async fn test_replaces_a_resource_that_could_not_be_built() {
-    let error = app().start(&Sources::on_free_ports()).await.unwrap_err();
+    let error = app().start(&ConfigSources::on_free_ports()).await.unwrap_err();
     assert_eq!(error.to_string(), "resource `main-db` can't be built: it has no URL");
     nodes(1).provide(Database::default()).start(app).await.host_of("tick").await;
     // A number is no table, so this resource's settings could never be read.
@@ -52,7 +52,7 @@ async fn resources_and_commands_that_do_not_fit_fail_the_start() {
         (app(), "resources.main-db.uri"),
     ] {
         let error =
-            app.start(&Sources::on_free_ports().set("resources.main-db.uri", "x")).await.unwrap_err().to_string();
+            app.start(&ConfigSources::on_free_ports().set("resources.main-db.uri", "x")).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 }

@@ -117,7 +117,9 @@ async fn unready(cluster: &TestCluster, node: &str, name: &str) -> String {
     })
     .await;
     let reason = |view: &Cluster| match view.nodes.iter().find(|it| it.name == node) {
-        Some(seen) if seen.state == "unready" => module(view, name)?.troubles.first().cloned().ok_or_else(String::new),
+        Some(seen) if seen.state == "unready" => {
+            module(view, name)?.runtime_problems.first().cloned().ok_or_else(String::new)
+        }
         seen => Err(format!("{seen:?}")),
     };
     cluster.wait_until_at("n1", "the reason", reason).await
@@ -174,7 +176,7 @@ async fn upgrade_that_could_not_be_rolled_back_is_refused() {
         "listed" => counter::<Vec<LineWithNote>>().durable(),
         _ => counter::<Vec<Line>>().durable().versions(Versions::<Vec<Line>>::since(1).then(|lines| lines)),
     };
-    let setup = nodes(1).set("store.url", "sqlite:{folder}/store.db");
+    let setup = nodes(1).set("store.url", "sqlite:{dir}/store.db");
     let mut cluster = start(setup, || counter::<Vec<Line>>().durable(), next).await;
     for (node, change) in [("listed", "the field `state[].note`"), ("versioned", "version changes from 1 to 2")] {
         let refusal = refusal_of(&mut cluster, node).await;
@@ -276,15 +278,15 @@ async fn shard_whose_owner_is_down_goes_to_a_node_that_can_read_it() {
         "changed" => App::new("shop", "2").add(counter::<String>().state(StateClass::Durable)),
         _ => App::new("shop", "1").add(keyed::counter(&rig, |it| it).durable()),
     };
-    let setup = nodes(3).set("store.url", "sqlite:{folder}/store.db").set("health.listen", "127.0.0.1:0");
-    let mut cluster = setup.set("cluster.lease", "5s").start_each(app).await;
+    let setup = nodes(3).set("store.url", "sqlite:{dir}/store.db").set("health.listen", "127.0.0.1:0");
+    let mut cluster = setup.set("cluster.lease_duration", "5s").start_each(app).await;
     cluster.move_module("counter", "n3").await;
     cluster.kill("n3");
     let is_dead = |view: &Cluster| view.nodes.iter().any(|it| it.name == "n3" && it.state == "dead");
     cluster.wait_until_at("n1", "the crash", |view| is_dead(view).then_some(()).ok_or_else(String::new)).await;
     add_with_override(&mut cluster, "changed").await;
     let reason = |view: &Cluster| {
-        let troubles = &module(view, "counter")?.troubles;
+        let troubles = &module(view, "counter")?.runtime_problems;
         troubles.iter().any(|it| it.contains("expected a string")).then_some(()).ok_or(format!("{troubles:?}"))
     };
     cluster.wait_until_at("n1", "the trial of the next owner's state", reason).await;
@@ -297,9 +299,9 @@ async fn changed_type_is_noticed_while_all_entities_sleep_in_their_store() {
         if node == "same" { counter::<i64>() } else { counter::<String>() }.durable().sharded(Shards::new(4))
     }
     fn sleepy() -> Module {
-        keyed::counter(&Arc::default(), |it| it.idle(Duration::from_millis(1))).durable()
+        keyed::counter(&Arc::default(), |it| it.idle_timeout(Duration::from_millis(1))).durable()
     }
-    let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{folder}/store.db"), sleepy, next).await;
+    let mut cluster = with_an_entity(nodes(1).set("store.url", "sqlite:{dir}/store.db"), sleepy, next).await;
     until("the entity to leave memory", async || {
         let top = cluster.any_admin().top(TopRequest { module: "counter".to_owned(), window_ms: 1 }).await.unwrap();
         top.get_ref().shards.iter().all(|shard| shard.entities == 0).then_some(()).ok_or(format!("{top:?}"))
@@ -317,7 +319,7 @@ async fn partly_durable(setup: Setup, is_durable: impl Fn(&str) -> bool + Send +
         let counter = keyed::counter(&Arc::default(), |it| it);
         App::new("shop", "1").add(if is_durable(node) { counter.durable() } else { counter })
     };
-    setup.set("store.url", "sqlite:{folder}/store.db").start_each(app).await
+    setup.set("store.url", "sqlite:{dir}/store.db").start_each(app).await
 }
 
 /// Adds to the counter of Ada, and returns what it had before.
@@ -328,7 +330,7 @@ async fn add_seven(cluster: &TestCluster, node: &str) -> Result<i64, Status> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
-    let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.call_wait", "200ms");
+    let setup = nodes(1).set("cluster.max_voters", "1").set_on("n1", "cluster.max_call_wait", "200ms");
     // The stop waits half of this time for a node that takes the module.
     let setup = setup.set_on("durable", "node.stop_timeout", "2s");
     let mut cluster = partly_durable(setup, |node| node == "durable").await;
@@ -336,7 +338,7 @@ async fn state_that_has_reached_the_store_waits_for_a_durable_version() {
     let refusal = add_with_override(&mut cluster, "durable").await;
     assert!(refusal.contains("moves the state into the store") && refusal.contains("[\"durable:counter:"), "{refusal}");
     cluster.move_module("counter", "durable").await;
-    let refusal = cluster.begin_move("counter", "n1").await.unwrap_err();
+    let refusal = cluster.start_move("counter", "n1").await.unwrap_err();
     assert!(refusal.message().contains("the module is not durable in its version"), "{refusal}");
 
     cluster.stop("durable").await;
@@ -389,7 +391,7 @@ async fn after_checkpoints(setup: Setup, next: impl Fn(Module) -> Module + Send 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn durable_version_takes_the_checkpoints_into_the_store_once() {
-    for setup in [nodes(1), nodes(1).set("checkpoints.url", "file://{folder}/checkpoints")] {
+    for setup in [nodes(1), nodes(1).set("checkpoints.url", "file://{dir}/checkpoints")] {
         let mut cluster = after_checkpoints(setup, Module::durable).await;
         assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 7);
         cluster.stop("n1").await;
@@ -429,7 +431,7 @@ async fn checkpoint_of_another_shape_waits_for_a_durable_version_that_reads_it()
     let next = move |same: Module| if is_mended.swap(true, SeqCst) { same } else { counter::<String>() }.durable();
     let mut cluster = after_checkpoints(nodes(1), next).await;
     let reason = |view: &Cluster| {
-        let troubles = &module(view, "counter")?.troubles;
+        let troubles = &module(view, "counter")?.runtime_problems;
         troubles.iter().any(|it| it.contains(r#"can't read entity "ada""#)).then_some(()).ok_or(format!("{troubles:?}"))
     };
     cluster.wait_until_at("n1", "the failure of the shard", reason).await;
@@ -443,6 +445,6 @@ async fn checkpoint_of_another_shape_waits_for_a_durable_version_that_reads_it()
 async fn version_that_reads_no_checkpoints_reports_the_loss() {
     let cluster = after_checkpoints(nodes(1), |counter| counter).await;
     assert_eq!(add_seven(&cluster, "n1").await.unwrap(), 0);
-    let lost = module(&cluster.view_at("n1").await, "counter").unwrap().lost.clone().unwrap().text;
+    let lost = module(&cluster.view_at("n1").await, "counter").unwrap().state_loss.clone().unwrap().text;
     assert!(lost.contains("its version on n1 does not read checkpoints"), "{lost}");
 }

@@ -2,9 +2,9 @@
 
 use std::{fs, sync::Arc};
 
-use outpost::Sources;
+use outpost::ConfigSources;
 use outpost_identity::token::{PREFIX, Token};
-use outpost_proto::admin::v1::{DescribeRequest, ForgetRequest, admin_client::AdminClient};
+use outpost_proto::admin::v1::{DescribeRequest, RemoveNodeRequest, admin_client::AdminClient};
 use outpost_tests::{
     cluster::connection,
     witness::{self, Book},
@@ -15,15 +15,15 @@ use tracing_subscriber::filter::LevelFilter;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_token_never_appears_in_the_log() {
     // All that the node says, and all that the libraries under it do.
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
     let log = Arc::new(fs::File::create(path("log")).unwrap());
     tracing_subscriber::fmt().with_max_level(LevelFilter::DEBUG).with_writer(log).init();
 
     let [known, unknown] = [1, 2].map(|byte| Token::new([byte; 32]));
     let operators = format!("[ci]\nscope = \"operate\"\ntoken_sha256 = [\"{}\"]", known.hash());
     fs::write(path("operators.toml"), operators).unwrap();
-    let sources = Sources::on_free_ports().set("admin.operators", path("operators.toml").to_str().unwrap());
+    let sources = ConfigSources::on_free_ports().set("admin.operators", path("operators.toml").to_str().unwrap());
     let node = witness::app("n1", &Arc::new(Book::default())).start(&sources).await.unwrap();
     let client = AdminClient::new(connection(node.admin_address().unwrap()));
 
@@ -36,12 +36,12 @@ async fn operator_token_never_appears_in_the_log() {
     for (authorization, code) in shown {
         let mut request = Request::new(DescribeRequest {});
         request.metadata_mut().insert("authorization", authorization.parse().unwrap());
-        let answer = client.clone().describe(request).await;
-        assert_eq!(answer.map_or_else(|status| status.code(), |_| Code::Ok), code);
+        let response = client.clone().describe(request).await;
+        assert_eq!(response.map_or_else(|status| status.code(), |_| Code::Ok), code);
     }
-    let mut request = Request::new(ForgetRequest::default());
+    let mut request = Request::new(RemoveNodeRequest::default());
     request.metadata_mut().insert("authorization", format!("Bearer {}", known.secret()).parse().unwrap());
-    assert_eq!(client.clone().forget(request).await.unwrap_err().code(), Code::PermissionDenied);
+    assert_eq!(client.clone().remove_node(request).await.unwrap_err().code(), Code::PermissionDenied);
 
     let log = fs::read_to_string(path("log")).unwrap();
     assert!(log.contains("no operator of this node") && log.contains("`ci` has scope `operate`"), "{log}");

@@ -35,7 +35,7 @@ use outpost_tests::{
         Rig, Tune, counter,
         v1::{CounterHandle, Later, Step},
     },
-    linear::{Deed, MOST, Operation, is_linearizable},
+    linear::{Deed, MAX_OPERATIONS, Operation, is_linearizable},
 };
 use rusqlite::OptionalExtension as _;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
@@ -53,17 +53,17 @@ fn app(module: Module) -> App {
 
 /// Returns nodes that spread their shards.
 fn balanced(count: usize) -> Setup {
-    nodes(count).voters(1).set("cluster.max_rebalancing", "2")
+    nodes(count).voters(1).set("cluster.max_rebalance_moves", "2")
 }
 
 /// Returns nodes that share a SQLite store.
 fn with_store(count: usize) -> Setup {
-    nodes(count).set("store.url", "sqlite:{folder}/store.db")
+    nodes(count).set("store.url", "sqlite:{dir}/store.db")
 }
 
 /// Opens the store of a cluster that [`with_store`] has set up.
 fn database(cluster: &TestCluster) -> rusqlite::Connection {
-    rusqlite::Connection::open(cluster.folder().join("store.db")).unwrap()
+    rusqlite::Connection::open(cluster.dir().join("store.db")).unwrap()
 }
 
 /// Returns the value that the store has for a counter.
@@ -121,7 +121,7 @@ async fn start(setup: Setup, tune: Tune, register: Register) -> (TestCluster, Co
 /// Waits until each node sees all shards of a module serve, and `fact` holds.
 async fn at_rest(cluster: &TestCluster, name: &str, fact: impl Fn(&ClusterModule) -> bool) -> ClusterModule {
     let mut seen = ClusterModule::default();
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let look = |view: &_| {
             module(view, name).cloned().and_then(|it| {
                 if it.state == "serving" && fact(&it) { Ok(it) } else { Err(format!("{} {:?}", it.state, shares(&it))) }
@@ -160,7 +160,7 @@ async fn shown(cluster: &TestCluster, part: &str) {
 pub(crate) async fn shown_for(cluster: &TestCluster, name: &str, part: &str) {
     cluster
         .wait_until(part, |view| {
-            let troubles = module(view, name)?.troubles.join("\n");
+            let troubles = module(view, name)?.runtime_problems.join("\n");
             if troubles.contains(part) { Ok(()) } else { Err(troubles) }
         })
         .await;
@@ -182,7 +182,7 @@ async fn evicted_to(cluster: &TestCluster, count: u64) {
 
 /// Waits until `status` shows no problem of the counters.
 async fn healthy(cluster: &TestCluster) {
-    at_rest(cluster, "counter", |it| it.troubles.is_empty()).await;
+    at_rest(cluster, "counter", |it| it.runtime_problems.is_empty()).await;
 }
 
 /// Returns the outcome and the reason of an error: `not-executed entity-busy`.
@@ -196,7 +196,7 @@ async fn value(counters: &CounterHandle, key: &str) -> i64 {
 }
 
 async fn split(cluster: &TestCluster, module: &str, into: u32) -> Result<Vec<String>, Status> {
-    let request = SplitRequest { module: module.to_owned(), into, by: String::new() };
+    let request = SplitRequest { module: module.to_owned(), into, author: String::new() };
     Ok(cluster.any_admin().split(request).await?.into_inner().shards)
 }
 
@@ -205,8 +205,8 @@ async fn top(cluster: &TestCluster) -> TopResponse {
 }
 
 #[track_caller]
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, part: &str) {
-    let status = answer.unwrap_err();
+fn refused<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, part: &str) {
+    let status = response.unwrap_err();
     assert!(status.code() == code && status.message().contains(part), "{status}");
 }
 
@@ -232,16 +232,20 @@ impl Load {
                     let mut number = None;
                     calls.send_modify(|calls| number = std::mem::replace(calls, calls.map(|it| it + 1)));
                     let Some(number) = number else { return history };
-                    let key = number / 4 % keys + number / (keys * MOST / 2) * keys;
+                    let key = number / 4 % keys + number / (keys * MAX_OPERATIONS / 2) * keys;
                     let sent = Instant::now();
                     let step = add(&key.to_string(), 1);
-                    let (deed, answer) = match number % 4 {
+                    let (deed, response) = match number % 4 {
                         0 => (Deed::Get, counters.get(step).await),
                         _ => (Deed::Add(1), counters.add(step).await),
                     };
                     history.push((
                         key,
-                        Operation { deed, sent, answer: answer.ok().map(|it| (Instant::now(), it.get_ref().value)) },
+                        Operation {
+                            deed,
+                            sent,
+                            response: response.ok().map(|it| (Instant::now(), it.get_ref().value)),
+                        },
                     ));
                 }
             });
@@ -264,10 +268,10 @@ impl Load {
         for (key, history) in &mut histories {
             let sent = Instant::now();
             let last = value(counters, &key.to_string()).await;
-            history.push(Operation { deed: Deed::Get, sent, answer: Some((Instant::now(), last)) });
+            history.push(Operation { deed: Deed::Get, sent, response: Some((Instant::now(), last)) });
             assert!(is_linearizable(history), "key {key}: {history:#?}");
         }
-        histories.values().flatten().filter(|operation| operation.answer.is_none()).count()
+        histories.values().flatten().filter(|operation| operation.response.is_none()).count()
     }
 }
 
@@ -296,9 +300,9 @@ async fn new_node_gets_its_share_and_drained_node_gives_all_in_few_entries() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
-    let setup = with_store(3).set("cluster.lease", "2s");
+    let setup = with_store(3).set("cluster.lease_duration", "2s");
     let (mut cluster, counters, _) =
-        start(setup, |it| it.memory(20_000), |it| it.sharded(Shards::new(8)).durable()).await;
+        start(setup, |it| it.memory_limit(20_000), |it| it.sharded(Shards::new(8)).durable()).await;
     let load = Load::on(&cluster, &["n1", "n2"], 2000);
     for (shard, node) in [("counter/0", "n2"), ("counter", "n3"), ("counter/1", "n1"), ("counter/2", "n2")] {
         load.more(2000).await;
@@ -306,7 +310,7 @@ async fn thousands_of_keys_are_linearizable_through_moves_splits_and_a_crash() {
     }
     split(&cluster, "counter/3", 3).await.unwrap();
     load.more(500).await;
-    cluster.begin_move("counter/4", "n1").await.unwrap();
+    cluster.start_move("counter/4", "n1").await.unwrap();
     cluster.kill("n3");
     load.more(1000).await;
     let failed = load.check(&counters).await;

@@ -14,9 +14,9 @@ use std::{
 };
 
 use outpost::{
-    App, BoxError, Config, Context, Module, ModuleName, Node, ProgramError, Secret, SerdeState, Sources, StartError,
-    State, StopReport,
-    config::{ConfigError, Span},
+    App, BoxError, Config, ConfigSources, Context, Module, ModuleName, Node, ProgramError, Secret, SerdeState,
+    StartError, State, StopReport,
+    config::{ConfigError, HumanDuration},
     services,
 };
 use outpost_testkit::{until, within};
@@ -104,14 +104,14 @@ fn program() -> App {
 }
 
 async fn start(app: App) -> Node {
-    within("the start", app.start(&Sources::on_free_ports())).await.unwrap()
+    within("the start", app.start(&ConfigSources::on_free_ports())).await.unwrap()
 }
 
 async fn start_error(app: App) -> StartError {
-    start_error_with(app, Sources::on_free_ports()).await
+    start_error_with(app, ConfigSources::on_free_ports()).await
 }
 
-async fn start_error_with(app: App, sources: Sources) -> StartError {
+async fn start_error_with(app: App, sources: ConfigSources) -> StartError {
     within("the end of the start", app.start(&sources)).await.expect_err("it should not start")
 }
 
@@ -131,31 +131,31 @@ async fn program_errors(app: App) -> Vec<ProgramError> {
 #[tokio::test]
 async fn service_registered_twice_is_refused() {
     let errors = program_errors(program().module("first", kinds).module("second", kinds)).await;
-    let [ProgramError::SameService { service, first, second }] = errors.as_slice() else { panic!("{errors:?}") };
+    let [ProgramError::DuplicateService { service, first, second }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((service.as_str(), first.as_str(), second.as_str()), ("kinds.v1.Kinds", "first", "second"));
 
     let twice = async || Ok::<_, BoxError>(services(KindsServer::new(Teller::default())).and(kinds().await?));
     let errors = program_errors(program().module("greedy", twice)).await;
-    let [ProgramError::SameService { first, second, .. }] = errors.as_slice() else { panic!("{errors:?}") };
+    let [ProgramError::DuplicateService { first, second, .. }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((first.as_str(), second.as_str()), ("greedy", "greedy"));
 }
 
 #[tokio::test]
 async fn unregistered_dependency_is_refused() {
     let errors = program_errors(program().module("relay", relay)).await;
-    let [ProgramError::NoService { module, service, known }] = errors.as_slice() else { panic!("{errors:?}") };
+    let [ProgramError::UnknownService { module, service, known }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((module.as_str(), service.as_str()), ("relay", "kinds.v1.Kinds"));
     assert_eq!(known, &["relay"]);
 
     let errors = program_errors(program().add(Module::new("kinds", kinds).depends_on("nobody"))).await;
-    let [ProgramError::NoModule { module, dependency, .. }] = errors.as_slice() else { panic!("{errors:?}") };
+    let [ProgramError::UnknownModule { module, dependency, .. }] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!((module.as_str(), dependency.as_str()), ("kinds", "nobody"));
 }
 
 #[tokio::test]
 async fn duplicate_module_name_is_refused() {
     let errors = program_errors(program().module("same", kinds).module("same", told)).await;
-    let [ProgramError::SameName(name)] = errors.as_slice() else { panic!("{errors:?}") };
+    let [ProgramError::DuplicateName(name)] = errors.as_slice() else { panic!("{errors:?}") };
     assert_eq!(name.as_str(), "same");
 }
 
@@ -247,7 +247,7 @@ async fn start_timeout_names_the_hanging_factory() {
         program().module("waits", waits).module("hangs", hangs),
         program().module("hangs", hangs).module("waits", waits),
     ] {
-        let error = start_error_with(app, Sources::on_free_ports().set("node.start_timeout", "200ms")).await;
+        let error = start_error_with(app, ConfigSources::on_free_ports().set("node.start_timeout", "200ms")).await;
         let StartError::FactoryTimeout { module, awaited_by, .. } = &error else { panic!("{error:?}") };
         assert_eq!((module.as_str(), names(awaited_by)), ("hangs", vec!["waits"]), "not who only waits for it");
         assert_says(&error.to_string(), &["`hangs`", "200ms", "node.start_timeout"]);
@@ -278,9 +278,9 @@ async fn factories_that_call_each_other_are_named() {
         program().module("two", swallows_the_error).module("one", calls_relay),
     ] {
         let error = start_error(app).await;
-        let StartError::FactoryCycle(circle) = &error else { panic!("{error:?}") };
-        let circle = names(circle);
-        assert!(circle == ["one", "two", "one"] || circle == ["two", "one", "two"], "{circle:?}");
+        let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
+        let cycle = names(cycle);
+        assert!(cycle == ["one", "two", "one"] || cycle == ["two", "one", "two"], "{cycle:?}");
         assert!(error.to_string().contains("one -> two") || error.to_string().contains("two -> one"), "{error}");
     }
 }
@@ -302,12 +302,12 @@ async fn three_factories_in_a_circle_are_named() {
     let error =
         start_error(program().module("a", first).add(Module::new("b", second).depends_on("c")).module("c", third))
             .await;
-    let StartError::FactoryCycle(circle) = &error else { panic!("{error:?}") };
-    let mut circle = names(circle);
-    assert_eq!((circle.len(), circle.first()), (4, circle.last()), "{circle:?}");
-    circle.sort_unstable();
-    circle.dedup();
-    assert_eq!(circle, ["a", "b", "c"]);
+    let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
+    let mut cycle = names(cycle);
+    assert_eq!((cycle.len(), cycle.first()), (4, cycle.last()), "{cycle:?}");
+    cycle.sort_unstable();
+    cycle.dedup();
+    assert_eq!(cycle, ["a", "b", "c"]);
 }
 
 /// The module that is called is up, but asks back before it answers.
@@ -343,8 +343,8 @@ async fn factory_cycle_through_a_running_module_is_reported() {
     let error =
         start_error(program().module("asked-back", asked_back).add(Module::new("asks", asks).depends_on("asked-back")))
             .await;
-    let StartError::FactoryCycle(circle) = &error else { panic!("{error:?}") };
-    assert!(names(circle).contains(&"asks"), "{circle:?}");
+    let StartError::FactoryCycle(cycle) = &error else { panic!("{error:?}") };
+    assert!(names(cycle).contains(&"asks"), "{cycle:?}");
 }
 
 #[tokio::test]
@@ -397,10 +397,10 @@ async fn third_party_service_runs_as_a_module_unchanged() {
     let node = start(program().add(module).module("kinds", kinds)).await;
     let channel = Endpoint::try_from(format!("http://{}", node.ingress_address())).unwrap().connect_lazy();
     let about = HealthCheckRequest { service: "of the module".to_owned() };
-    let answer = HealthClient::new(channel).check(about.clone()).await.unwrap();
-    assert_eq!(answer.get_ref().status(), ServingStatus::NotServing);
-    let answer = HealthClient::new(node.channel()).check(about).await.unwrap();
-    assert_eq!(answer.get_ref().status(), ServingStatus::NotServing);
+    let response = HealthClient::new(channel).check(about.clone()).await.unwrap();
+    assert_eq!(response.get_ref().status(), ServingStatus::NotServing);
+    let response = HealthClient::new(node.channel()).check(about).await.unwrap();
+    assert_eq!(response.get_ref().status(), ServingStatus::NotServing);
 }
 
 #[tokio::test]
@@ -451,7 +451,7 @@ async fn two_services_of_a_module_share_its_state() {
 struct Desk {
     greeting: String,
     seats: u8,
-    patience: Span,
+    patience: HumanDuration,
     password: Secret,
     vault: Vault,
 }
@@ -465,7 +465,7 @@ struct Vault {
 impl Default for Desk {
     fn default() -> Self {
         let greeting = "hello".to_owned();
-        let patience = Span::seconds(5);
+        let patience = HumanDuration::seconds(5);
         Self { greeting, seats: 4, patience, password: Secret::default(), vault: Vault::default() }
     }
 }
@@ -479,25 +479,25 @@ fn with_desk() -> App {
     program().module("front-desk", desk).module("kinds", kinds)
 }
 
-fn config_errors(sources: &Sources) -> Vec<ConfigError> {
+fn config_errors(sources: &ConfigSources) -> Vec<ConfigError> {
     match with_desk().settings(sources) {
         Err(StartError::Config(errors)) => errors,
         other => panic!("{other:?}"),
     }
 }
 
-fn config_error(sources: &Sources) -> String {
+fn config_error(sources: &ConfigSources) -> String {
     let errors = config_errors(sources);
     assert_eq!(errors.len(), 1, "{errors:?}");
     errors[0].to_string()
 }
 
-fn flag(key: &str, value: &str) -> Sources {
-    Sources::on_free_ports().set(key, value)
+fn flag(key: &str, value: &str) -> ConfigSources {
+    ConfigSources::on_free_ports().set(key, value)
 }
 
-fn variable(name: &str, value: &str) -> Sources {
-    Sources { environment: vec![(name.to_owned(), value.to_owned())], ..Sources::on_free_ports() }
+fn variable(name: &str, value: &str) -> ConfigSources {
+    ConfigSources { environment: vec![(name.to_owned(), value.to_owned())], ..ConfigSources::on_free_ports() }
 }
 
 /// A configuration file that goes with the value.
@@ -512,8 +512,8 @@ impl File {
         Self(path)
     }
 
-    fn sources(&self) -> Sources {
-        Sources { file: Some(self.0.clone()), ..Sources::on_free_ports() }
+    fn sources(&self) -> ConfigSources {
+        ConfigSources { file: Some(self.0.clone()), ..ConfigSources::on_free_ports() }
     }
 
     fn line(&self, line: usize) -> String {
@@ -549,14 +549,14 @@ async fn an_address_that_is_taken_is_named() {
 }
 
 #[tokio::test]
-async fn plaintext_beyond_loopback_needs_an_explicit_setting() {
+async fn allow_plaintext_needs_an_explicit_setting() {
     for address in ["0.0.0.0:0", "[::]:0"] {
         let text = config_error(&flag("ingress.listen", address));
-        assert_says(&text, &["`ingress.listen", "ingress.tls.certificate", "ingress.plaintext_beyond_loopback"]);
+        assert_says(&text, &["`ingress.listen", "ingress.tls.certificate", "ingress.allow_plaintext"]);
         let text = config_error(&flag("admin.listen", address));
         assert_says(&text, &["`admin.listen", "loopback"]);
     }
-    let accepted = flag("ingress.listen", "0.0.0.0:0").set("ingress.plaintext_beyond_loopback", "true");
+    let accepted = flag("ingress.listen", "0.0.0.0:0").set("ingress.allow_plaintext", "true");
     let node = with_desk().start(&accepted).await.unwrap();
     assert!(node.ingress_address().ip().is_unspecified());
 }
@@ -607,13 +607,14 @@ fn with_task(task: Task, ended: &Arc<AtomicUsize>) -> App {
 #[tokio::test]
 async fn a_stop_ends_the_tasks_of_modules() {
     // The first two are not waited for until the test gives up.
-    for (task, limit, tasks_cut) in [(Task::Plain, "60s", 0), (Task::Ends, "60s", 0), (Task::Overstays, "200ms", 1)] {
+    for (task, limit, tasks_aborted) in [(Task::Plain, "60s", 0), (Task::Ends, "60s", 0), (Task::Overstays, "200ms", 1)]
+    {
         let ended = Arc::new(AtomicUsize::new(0));
         let sources = flag("node.stop_timeout", limit);
         let node = with_task(task, &ended).start(&sources).await.unwrap();
         assert_eq!(ended.load(Ordering::SeqCst), 0);
         let stopped = within("the stop", node.stop()).await;
-        assert_eq!(stopped, StopReport { tasks_cut, ..StopReport::default() }, "{task:?}");
+        assert_eq!(stopped, StopReport { tasks_aborted, ..StopReport::default() }, "{task:?}");
         assert_eq!(ended.load(Ordering::SeqCst), 1, "{task:?}");
     }
 }
@@ -698,7 +699,7 @@ async fn handles_of_a_stopped_node_report_unavailable() {
 #[tokio::test]
 async fn health_probes_tell_liveness_and_readiness() {
     let at = ports::reserve();
-    let waiting = Sources::on_free_ports().set("health.listen", &at.to_string());
+    let waiting = ConfigSources::on_free_ports().set("health.listen", &at.to_string());
     // Two of the three are never there.
     let waiting = waiting.set("cluster.initial_voters", "[\"node-1\", \"node-2\", \"node-3\"]");
     let node = app(Obedient::default());
@@ -715,8 +716,10 @@ async fn health_probes_tell_liveness_and_readiness() {
         } => {}
     }
 
-    let node =
-        app(Obedient::default()).start(&Sources::on_free_ports().set("health.listen", "127.0.0.1:0")).await.unwrap();
+    let node = app(Obedient::default())
+        .start(&ConfigSources::on_free_ports().set("health.listen", "127.0.0.1:0"))
+        .await
+        .unwrap();
     let at = node.health_address().unwrap();
     assert_eq!(probe(at, "/readyz").await.unwrap().0, 200);
     let mut client = KindsClient::connect(format!("http://{}", node.ingress_address())).await.unwrap();

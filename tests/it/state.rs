@@ -78,7 +78,7 @@ impl Writers {
                 match client.append(request.clone()).await {
                     // Its connection was told to end just then. Clients in other languages make such a call again.
                     Err(status) if was_not_read(&status) => client.append(request).await.map(drop),
-                    answer => answer.map(drop),
+                    response => response.map(drop),
                 }
             }
         });
@@ -158,7 +158,7 @@ impl WriteLog {
 async fn moves_lose_no_acknowledged_write_and_fail_no_call() {
     let cluster = nodes(3).start_each(store::app::<Whole>).await;
     cluster.host_of("store").await;
-    let writers = Writers::start(&cluster, &cluster.names());
+    let writers = Writers::start(&cluster, &cluster.node_names());
     for round in 0..9 {
         writers.more(50).await;
         cluster.move_module("store", ["n2", "n3", "n1"][round % 3]).await;
@@ -175,7 +175,7 @@ async fn pre_copied_state_moves_without_loss() {
     let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.fill(FillRequest { bytes: 16 << 20 }).await.unwrap();
-    let writers = Writers::start(&cluster, &cluster.names());
+    let writers = Writers::start(&cluster, &cluster.node_names());
     for round in 0..6 {
         writers.more(50).await;
         cluster.move_module("store", ["n2", "n1"][round % 2]).await;
@@ -202,7 +202,7 @@ async fn state_is_kept_while_no_node_can_serve_it() {
     handle.append(AppendRequest { id: "one".to_owned(), take_ms: 0 }).await.unwrap();
 
     there.store(false, Ordering::SeqCst);
-    cluster.begin_move("store", other).await.unwrap();
+    cluster.start_move("store", other).await.unwrap();
     let rests = |view: &admin::Cluster| match &module(view, "store")?.hosts[..] {
         [host] if host.node == home && host.error.contains("its database is down") => Ok(()),
         hosts => Err(format!("{hosts:?}")),
@@ -247,14 +247,14 @@ async fn drain_moves_module_elsewhere_when_a_target_refuses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_ends_at_a_move_and_resumes_at_the_new_node() {
-    let cluster = nodes(2).set("cluster.stream_grace", "100ms").start_each(store::app::<Whole>).await;
+    let cluster = nodes(2).set("cluster.stream_grace_period", "100ms").start_each(store::app::<Whole>).await;
     cluster.host_of("store").await;
     let mut client = StoreClient::new(cluster.client("n2"));
     let append = |id: &str| AppendRequest { id: id.to_owned(), take_ms: 0 };
     client.append(append("one")).await.unwrap();
     // By each way that a stream can take; its end says the same.
     let mut ends = JoinSet::new();
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let mut client = StoreClient::new(cluster.client(&node));
         let mut stream = client.follow(FollowRequest { after: 0 }).await.unwrap().into_inner();
         assert_eq!(stream.message().await.unwrap().unwrap().id, "one");
@@ -366,15 +366,15 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
     let handle: RelayHandle = cluster.handle("n2");
     call.spawn(async move { handle.unary(Ask::default()).await });
     within("the call to be inside", entered.notified()).await;
-    cluster.begin_move("outer", "n2").await.unwrap();
-    let stuck = |view: &admin::Cluster| match module(view, "outer")?.movement.as_ref() {
+    cluster.start_move("outer", "n2").await.unwrap();
+    let stuck = |view: &admin::Cluster| match module(view, "outer")?.active_move.as_ref() {
         Some(movement) if movement.closed_ms > 0 && movement.calls > 0 => Ok(movement.waits_for.clone()),
         movement => Err(format!("{movement:?}")),
     };
     assert_eq!(cluster.wait_until("the gate to be closed", stuck).await, "1 call to end on n1");
     may_go.notify_one();
-    let answer = within("the answer", call.join_next()).await.unwrap().unwrap().unwrap();
-    assert_eq!(answer.into_inner().text, "nested");
+    let response = within("the answer", call.join_next()).await.unwrap().unwrap().unwrap();
+    assert_eq!(response.into_inner().text, "nested");
     let mut told = Vec::new();
     while told.last().is_none_or(|event: &admin::Event| event.kind != "moved" || event.module != "outer") {
         told.push(within("an event", events.message()).await.unwrap().expect("events go on"));
@@ -389,9 +389,10 @@ async fn moving_module_admits_calls_its_running_call_awaits() {
 async fn drained_node_gives_up_all_modules_and_no_call_fails() {
     let cluster = nodes(3).voters(3).start_each(store::app::<Whole>).await;
     let home = cluster.host_of("store").await;
-    let writers = Writers::start(&cluster, &cluster.names());
+    let writers = Writers::start(&cluster, &cluster.node_names());
     writers.more(50).await;
-    let request = DrainRequest { node: home.clone(), by: "tester".into(), why: "a new disk".into(), lose_state: false };
+    let request =
+        DrainRequest { node: home.clone(), author: "tester".into(), reason: "a new disk".into(), discard_state: false };
     cluster.any_admin().drain(request.clone()).await.unwrap();
     let emptied = |view: &admin::Cluster| {
         let node = view.nodes.iter().find(|node| node.name == home).ok_or("it is not there")?;
@@ -406,7 +407,7 @@ async fn drained_node_gives_up_all_modules_and_no_call_fails() {
     let again = cluster.any_admin().drain(request).await.unwrap().into_inner();
     assert!(!again.changed);
 
-    let back = CordonRequest { node: home.clone(), cordoned: false, by: "tester".into() };
+    let back = CordonRequest { node: home.clone(), cordoned: false, author: "tester".into() };
     cluster.any_admin().cordon(back).await.unwrap();
     let ready = |view: &admin::Cluster| match view.nodes.iter().find(|node| node.name == home) {
         Some(node) if node.state == "ready" && !node.drained && !node.cordoned => Ok(()),
@@ -424,7 +425,7 @@ async fn rolling_restart_fails_no_call() {
     let mut cluster = nodes(3).voters(3).start_each(store::app::<PreCopied>).await;
     cluster.host_of("store").await;
     let ready = |cluster: &TestCluster, but: &str| -> Vec<SocketAddr> {
-        let names = cluster.names().into_iter().filter(|name| name != but);
+        let names = cluster.node_names().into_iter().filter(|name| name != but);
         names.map(|name| cluster.node(&name).ingress_address()).collect()
     };
     // These know of no nodes: their connections go where it is, and stay there until the node ends them.
@@ -436,12 +437,12 @@ async fn rolling_restart_fails_no_call() {
     }
     let mut written = Vec::new();
     for going in ["n1", "n2", "n3"] {
-        let stay: Vec<String> = cluster.names().into_iter().filter(|name| name != going).collect();
+        let stay: Vec<String> = cluster.node_names().into_iter().filter(|name| name != going).collect();
         service.leads_to(ready(&cluster, going));
         let writers = Writers::start_as(going, &cluster, &stay);
         writers.more(50).await;
         let stopped = cluster.stop(going).await;
-        assert_eq!((stopped.calls_cut, stopped.tasks_cut), (0, 0), "{going}");
+        assert_eq!((stopped.calls_cancelled, stopped.tasks_aborted), (0, 0), "{going}");
         writers.more(50).await;
         cluster.restart(going).await;
         assert_eq!(cluster.view_at(going).await.voters.len(), 3, "{going} votes as soon as it is ready");
@@ -462,18 +463,18 @@ async fn source_serves_on_when_the_target_of_a_move_dies() {
     let home = cluster.host_of("store").await;
     let handle: StoreHandle = cluster.handle(&home);
     handle.fill(FillRequest { bytes: 256 << 20 }).await.unwrap();
-    let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != home).collect();
+    let others: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != home).collect();
     let writers = Writers::start(&cluster, &[home.clone(), others[1].clone()]);
     writers.more(50).await;
-    cluster.begin_move("store", &others[0]).await.unwrap();
-    let sealed = |view: &admin::Cluster| match module(view, "store")?.movement.as_ref() {
+    cluster.start_move("store", &others[0]).await.unwrap();
+    let sealed = |view: &admin::Cluster| match module(view, "store")?.active_move.as_ref() {
         Some(movement) if movement.phase == "sealed" => Ok(()),
         movement => Err(format!("{movement:?}")),
     };
     cluster.wait_until_at(&home, "the gate to be closed", sealed).await;
     cluster.kill(&others[0]);
     let back = |view: &admin::Cluster| match settled(view, "store")? {
-        (host, _) if host == home && module(view, "store")?.movement.is_none() => Ok(()),
+        (host, _) if host == home && module(view, "store")?.active_move.is_none() => Ok(()),
         other => Err(format!("{other:?}")),
     };
     cluster.wait_until_at(&home, "the source to go on", back).await;
@@ -507,16 +508,16 @@ async fn operator_can_abort_a_move() {
         calls => Err(format!("{calls} run")),
     })
     .await;
-    let begun = cluster.begin_move("store", "n2").await.unwrap();
-    let again = cluster.begin_move("store", "n2").await.unwrap();
-    assert_eq!((again.index, again.changed), (begun.index, false), "who asks again follows the same move");
-    let other = AbortMoveRequest { move_id: begun.index + 1, ..abort.clone() };
+    let started = cluster.start_move("store", "n2").await.unwrap();
+    let again = cluster.start_move("store", "n2").await.unwrap();
+    assert_eq!((again.index, again.changed), (started.index, false), "who asks again follows the same move");
+    let other = AbortMoveRequest { move_id: started.index + 1, ..abort.clone() };
     let status = cluster.any_admin().abort_move(other).await.unwrap_err();
     assert!(status.message().contains("the move that is under way is"), "{status:?}");
     drop(inside);
     // It may have been decided already: only one of both is.
-    let aborted = cluster.any_admin().abort_move(AbortMoveRequest { move_id: begun.index, ..abort }).await.is_ok();
-    let ended = |view: &admin::Cluster| match module(view, "store")?.movement.as_ref() {
+    let aborted = cluster.any_admin().abort_move(AbortMoveRequest { move_id: started.index, ..abort }).await.is_ok();
+    let ended = |view: &admin::Cluster| match module(view, "store")?.active_move.as_ref() {
         None => settled(view, "store"),
         movement => Err(format!("{movement:?}")),
     };
@@ -527,7 +528,7 @@ async fn operator_can_abort_a_move() {
 
 /// How long a crash may take to be noticed, and made up for, in these.
 fn quick() -> outpost_tests::cluster::Setup {
-    nodes(3).voters(3).set("cluster.lease", "2s").set("cluster.call_wait", "20s")
+    nodes(3).voters(3).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s")
 }
 
 /// The list, once another node than that has it. What was sent to a node at the moment of its crash may have run.
@@ -555,8 +556,8 @@ async fn ephemeral_module_restarts_empty_after_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_loses_only_changes_after_the_last_checkpoint() {
-    let folder = tempfile::tempdir().unwrap();
-    let url = format!("file://{}", folder.path().display());
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
     let app = |node: &str| {
         let store = store::store::<Whole>(node).state(StateClass::Checkpointed { every: Duration::from_millis(50) });
         outpost::App::new("store", "1.0.0").add(store)
@@ -567,7 +568,7 @@ async fn crash_loses_only_changes_after_the_last_checkpoint() {
     let handle: StoreHandle = cluster.handle(&other);
     handle.append(AppendRequest { id: "one".into(), take_ms: 0 }).await.unwrap();
     let checkpoints = || {
-        let mut left = vec![folder.path().to_path_buf()];
+        let mut left = vec![dir.path().to_path_buf()];
         let mut names = Vec::new();
         while let Some(next) = left.pop() {
             for entry in std::fs::read_dir(next).unwrap() {

@@ -85,7 +85,7 @@ async fn call_that_waits_for_a_slow_start_and_succeeds_is_no_problem() {
         };
         App::new("shop", "1").add(Module::new("counter", factory).stateless())
     };
-    let mut cluster = nodes(3).voters(1).set("cluster.lease", "2s").start(program).await;
+    let mut cluster = nodes(3).voters(1).set("cluster.lease_duration", "2s").start(program).await;
     cluster.move_module("counter", "n3").await;
     cluster.apply("[module.counter]\npin = { node = \"n3\", reason = \"a test\" }").await;
     slow.send_replace(true);
@@ -137,7 +137,7 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     let mut cluster = nodes(1).start(move || App::new("shop", "1").add(Module::new("notes", factory.clone()))).await;
     no_problem(&cluster).await;
     let notes = last.lock().unwrap().take().unwrap();
-    notes.change("ada", |note| *note = "x".repeat(1800 << 10)).await.unwrap();
+    notes.update("ada", |note| *note = "x".repeat(1800 << 10)).await.unwrap();
     let large = r#"notes: on n1, entity "ada" is 1800 KiB; the limit is 2048 KiB"#;
     only_problem(&cluster, "n1", large).await;
 
@@ -147,21 +147,21 @@ async fn entity_near_its_size_limit_is_a_problem_until_it_shrinks() {
     let notes = last.lock().unwrap().take().unwrap();
     notes.read("ada", |_| ()).await.unwrap();
     only_problem(&cluster, "n1", large).await;
-    notes.change("ada", String::clear).await.unwrap();
+    notes.update("ada", String::clear).await.unwrap();
     no_problem(&cluster).await;
 
-    notes.change("bob", |note| *note = "x".repeat(3 << 20)).await.unwrap_err();
+    notes.update("bob", |note| *note = "x".repeat(3 << 20)).await.unwrap_err();
     only_problem(&cluster, "n1", r#"a change of entity "bob" to 3072 KiB was refused"#).await;
 }
 
 /// The node is cut off from the leader only, so gossip still carries its reports.
 #[tokio::test]
 async fn node_without_a_lease_is_a_problem() {
-    let setup = nodes(3).voters(1).set("cluster.lease", "2s");
+    let setup = nodes(3).voters(1).set("cluster.lease_duration", "2s");
     let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
     cluster.move_module("counter", "n2").await;
     cluster.apply("[module.counter]\npin = { node = \"n2\", reason = \"a test\" }").await;
-    cluster.cut("n1", "n2");
+    cluster.partition("n1", "n2");
     let look = |view: &Cluster| {
         let is_listed = view.problems.iter().any(|it| it.starts_with("counter: on n2, the lease is not renewed"));
         if is_listed { Ok(view.clone()) } else { Err(format!("{:#?}", view.problems)) }
@@ -182,7 +182,7 @@ async fn dead_node_is_one_line_for_modules_of_all_kinds() {
         let site = Module::new("site", || async { Ok::<_, BoxError>(Nothing) }).stateless().on_every_node();
         idle().add(site).add(counters(&Arc::default()))
     };
-    let mut cluster = nodes(3).voters(1).set("cluster.lease", "60s").start(program).await;
+    let mut cluster = nodes(3).voters(1).set("cluster.lease_duration", "60s").start(program).await;
     cluster.move_module("counter", "n2").await;
     cluster.move_module("idle", "n2").await;
     no_problem(&cluster).await;
@@ -206,8 +206,8 @@ async fn restarted_node_blames_no_peer() {
 
 #[tokio::test]
 async fn dead_leader_is_not_said_to_lead() {
-    let setup = nodes(3).set("cluster.gossip_interval", "50ms").set("cluster.gossip_phi", "4");
-    let mut cluster = setup.set("cluster.lease", "16s").start(|| App::new("shop", "1")).await;
+    let setup = nodes(3).set("cluster.gossip_interval", "50ms").set("cluster.phi_threshold", "4");
+    let mut cluster = setup.set("cluster.lease_duration", "16s").start(|| App::new("shop", "1")).await;
     let leader = cluster.view_at("n1").await.leader;
     cluster.kill(&leader);
     let has_new_leader = |view: &Cluster| {
@@ -219,10 +219,10 @@ async fn dead_leader_is_not_said_to_lead() {
 
 #[tokio::test]
 async fn broken_link_between_healthy_nodes_is_a_problem() {
-    let setup = nodes(3).voters(1).set("cluster.call_wait", "500ms");
+    let setup = nodes(3).voters(1).set("cluster.max_call_wait", "500ms");
     let cluster = setup.start(|| App::new("shop", "1").add(counters(&Arc::default()))).await;
     cluster.move_module("counter", "n2").await;
-    cluster.cut("n2", "n3");
+    cluster.partition("n2", "n3");
     let counters: CounterHandle = cluster.handle("n3");
     let calls = async {
         loop {

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{App, BoxError, Context, Module, Restart, SerdeState, State};
+use outpost::{App, BoxError, Context, Module, RestartPolicy, SerdeState, State};
 use outpost_proto::admin::v1::{ExplainRequest, SupervisedModule, TreeRequest};
 use outpost_testkit::{until, within};
 use outpost_tests::{
@@ -80,7 +80,7 @@ struct Patient {
 }
 
 impl Patient {
-    fn supervise<F>(&self, name: &'static str, restart: Restart, task: fn(Self) -> F)
+    fn supervise<F>(&self, name: &'static str, restart: RestartPolicy, task: fn(Self) -> F)
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
@@ -90,7 +90,7 @@ impl Patient {
 
     /// Starts the task `work`, which fails when the test says so.
     fn works(&self) {
-        self.supervise("work", Restart::OnFailure, |it| it.script.crash());
+        self.supervise("work", RestartPolicy::OnFailure, |it| it.script.crash());
     }
 }
 
@@ -197,7 +197,7 @@ impl Ward {
         self.script.released.send_replace(true);
     }
 
-    async fn neighbour_answers(&self) {
+    async fn neighbor_responds(&self) {
         within("the neighbour", self.handle::<KindsHandle>("n1").unary(Ask::default())).await.unwrap();
     }
 
@@ -208,7 +208,7 @@ impl Ward {
 
     /// Waits until the tree shows a fact about `patient` on a node. The last node is asked.
     async fn tree_shows(&self, node: &str, fact: impl Fn(&SupervisedModule) -> bool) -> SupervisedModule {
-        let mut admin = self.admin(&self.names().pop().unwrap());
+        let mut admin = self.admin(&self.node_names().pop().unwrap());
         until("the tree", async || {
             let tree = admin.tree(TreeRequest {}).await.unwrap().into_inner();
             let mut modules = tree.nodes.iter().filter(|it| it.name == node).flat_map(|it| &it.modules);
@@ -217,11 +217,11 @@ impl Ward {
         .await
     }
 
-    /// Waits until `why patient` has a trouble with this text.
+    /// Waits until `module describe patient` has a trouble with this text.
     async fn why_says(&self, text: &str) {
         until(text, async || {
             let why = self.any_admin().explain(ExplainRequest { module: "patient".to_owned() }).await.unwrap();
-            let troubles = why.into_inner().module.unwrap().troubles.join("\n");
+            let troubles = why.into_inner().module.unwrap().runtime_problems.join("\n");
             if troubles.contains(text) { Ok(()) } else { Err(troubles) }
         })
         .await;

@@ -27,7 +27,7 @@ async fn three_nodes_start_as_three_voters() {
 
 #[tokio::test]
 async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
-    let cluster = nodes(2).set("cluster.lease", "8s").start(|| app(Obedient::default())).await;
+    let cluster = nodes(2).set("cluster.lease_duration", "8s").start(|| app(Obedient::default())).await;
     assert_eq!(cluster.host_of("kinds").await, "n1");
     let call = async |node, limit| {
         let mut request = Request::new(Ask::default());
@@ -35,7 +35,7 @@ async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
         cluster.handle::<KindsHandle>(node).unary(request).await.map(drop).map_err(|status| status.code())
     };
     assert_eq!(call("n2", 20_000).await, Ok(()));
-    cluster.cut("n1", "n2");
+    cluster.partition("n1", "n2");
     assert_eq!((call("n2", 200).await, call("n1", 20_000).await), (Err(Code::DeadlineExceeded), Ok(())));
     cluster.heal();
     assert_eq!(call("n2", 20_000).await, Ok(()));
@@ -45,9 +45,9 @@ async fn cut_stalls_calls_between_two_nodes_until_it_heals() {
 async fn encoded_calls_meet_the_limits_of_the_wire() {
     for (setup, code) in [(nodes(1), None), (nodes(1).encode_all_calls(), Some(Code::ResourceExhausted))] {
         let cluster = setup.start(|| app(Obedient::default())).await;
-        let answer =
+        let response =
             cluster.handle::<KindsHandle>("n1").unary(Ask { payload: vec![0; 5 << 20], ..Ask::default() }).await;
-        assert_eq!(answer.err().map(|status| status.code()), code);
+        assert_eq!(response.err().map(|status| status.code()), code);
     }
 }
 

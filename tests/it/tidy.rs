@@ -56,10 +56,10 @@ fn pure_cores_do_no_io() {
     ]
     .map(str::to_owned)
     .to_vec();
-    for folder in ["placement/", "json/src/", "cluster-cli/src/traffic/"] {
+    for dir in ["placement/", "json/src/", "cluster-cli/src/traffic/"] {
         let before = files.len();
-        files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with(folder)));
-        assert!(files.len() > before, "{folder} has moved");
+        files.extend(self::files(&[".rs"]).into_iter().filter(|file| file.starts_with(dir)));
+        assert!(files.len() > before, "{dir} has moved");
     }
     for file in files.into_iter().filter(|file| !file.ends_with("tests.rs")) {
         let code = code(&file);
@@ -89,8 +89,8 @@ fn only_room_machine_touches_network_disk_and_clocks() {
 
 #[test]
 fn grpc_codes_are_named_only_in_error_rs() {
-    let folders = ["module", "membership", "migration"];
-    let entries = folders.iter().flat_map(|folder| fs::read_dir(root().join("node/src").join(folder)).unwrap());
+    let dirs = ["module", "membership", "migration"];
+    let entries = dirs.iter().flat_map(|dir| fs::read_dir(root().join("node/src").join(dir)).unwrap());
     let files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
     for path in files.filter(|path| !path.ends_with("error.rs")) {
         let text = fs::read_to_string(&path).unwrap();
@@ -121,11 +121,24 @@ fn placement_depends_on_no_runtime_and_no_random_source() {
     }
 }
 
+/// Internal tuning that only tests and benchmarks change, so the reference omits it.
+const UNDOCUMENTED_SETTINGS: [&str; 5] = [
+    "cluster.gossip_interval",
+    "cluster.phi_threshold",
+    "ingress.handshake_timeout",
+    "ingress.max_concurrent_streams",
+    "ingress.preface_timeout",
+];
+
 #[test]
 fn every_setting_is_documented_with_its_default() {
-    let settings = outpost::App::new("app", "1").settings(&outpost::Sources::default()).unwrap();
+    let settings = outpost::App::new("app", "1").settings(&outpost::ConfigSources::default()).unwrap();
     let page = read("docs/configuration.md");
-    for entry in settings {
+    for key in UNDOCUMENTED_SETTINGS {
+        assert!(settings.iter().any(|entry| entry.key == key), "`{key}` is not a setting");
+        assert!(!page.contains(key), "`{key}` is documented; remove it from UNDOCUMENTED_SETTINGS");
+    }
+    for entry in settings.iter().filter(|entry| !UNDOCUMENTED_SETTINGS.contains(&entry.key.as_str())) {
         let row = format!("| `{}` | `{}` |", entry.key, entry.value);
         assert!(page.contains(&row), "docs/configuration.md has no row that begins {row}");
     }
@@ -153,8 +166,8 @@ fn code_quoted_in_docs_exists_in_the_sources() {
 
 /// The files of this repository that have one of these endings, by their paths.
 fn files(endings: &[&str]) -> Vec<String> {
-    fn below(folder: &Path, files: &mut Vec<String>) {
-        for path in fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path()) {
+    fn below(dir: &Path, files: &mut Vec<String>) {
+        for path in fs::read_dir(root().join(dir)).unwrap().map(|entry| entry.unwrap().path()) {
             let path = path.strip_prefix(root()).unwrap().to_owned();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let is_own = !["target", ".git", "node_modules", ".venv"].contains(&name);
@@ -195,10 +208,10 @@ fn relative_links_in_docs_resolve() {
     let mut missing = Vec::new();
     for page in files(&[".md"]) {
         let text = read(&page);
-        let folder = root().join(&page).parent().unwrap().to_owned();
+        let dir = root().join(&page).parent().unwrap().to_owned();
         for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let path = target.split('#').next().unwrap_or_default();
-            if !path.is_empty() && !path.contains(':') && !folder.join(path).exists() {
+            if !path.is_empty() && !path.contains(':') && !dir.join(path).exists() {
                 missing.push(format!("{page} links to {target}"));
             }
         }
@@ -281,8 +294,8 @@ fn no_import_circle_has_more_than_ten_files() {
     assert!(roots.iter().any(|file| file == "node/src/lib.rs"), "{roots:?}");
     let mut large = Vec::new();
     for file in roots {
-        for circle in Crate::read(&root().join(&file)).circles().into_iter().filter(|circle| circle.len() > 10) {
-            let names: Vec<String> = circle.iter().map(|module| format!("/{}", module.join("/"))).collect();
+        for cycle in Crate::read(&root().join(&file)).cycles().into_iter().filter(|cycle| cycle.len() > 10) {
+            let names: Vec<String> = cycle.iter().map(|module| format!("/{}", module.join("/"))).collect();
             large.push(format!("{file}: {} files: {}", names.len(), names.join(" ")));
         }
     }
@@ -295,7 +308,7 @@ fn no_import_circle_has_more_than_ten_files() {
 
 #[test]
 fn re_exports_hide_no_circle() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let sources = [
         ("lib.rs", "mod a; mod b; mod c; mod d; mod e; pub use a::A; pub use b::B as Renamed; pub use c::*;"),
         ("a.rs", "use super::Renamed; pub struct A(Renamed);"),
@@ -305,11 +318,11 @@ fn re_exports_hide_no_circle() {
         ("e.rs", "use crate::{A, d}; pub struct E(A);"),
     ];
     for (name, text) in sources {
-        fs::write(folder.path().join(name), text).unwrap();
+        fs::write(dir.path().join(name), text).unwrap();
     }
-    let circles = Crate::read(&folder.path().join("lib.rs")).circles();
-    let circle = BTreeSet::from(["a", "b", "c"].map(|name| vec![name.to_owned()]));
-    assert_eq!(circles, BTreeSet::from([circle]));
+    let cycles = Crate::read(&dir.path().join("lib.rs")).cycles();
+    let cycle = BTreeSet::from(["a", "b", "c"].map(|name| vec![name.to_owned()]));
+    assert_eq!(cycles, BTreeSet::from([cycle]));
 }
 
 /// `/// Counts the calls inside.`, and not `/// What is inside.`

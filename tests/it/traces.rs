@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost::{App, BoxError, Handle as _, Module, Sources, Trace};
+use outpost::{App, BoxError, ConfigSources, Handle as _, Module, Trace};
 use outpost_tests::{
     Obedient, app,
     authority::Authority,
@@ -38,14 +38,14 @@ pub(crate) fn traced<T>(message: T, flags: &str) -> Request<T> {
 
 pub(crate) fn exporting(count: usize, collector: &Collector, sampler: &str) -> Setup {
     nodes(count)
-        .set("store.url", "sqlite:{folder}/store.db")
+        .set("store.url", "sqlite:{dir}/store.db")
         .set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", collector.address))
         .set("OTEL_TRACES_SAMPLER", sampler)
 }
 
 /// Stops all nodes, so that the collector has all spans.
 pub(crate) async fn stop(mut cluster: TestCluster) {
-    for name in cluster.names().iter().rev() {
+    for name in cluster.node_names().iter().rev() {
         cluster.stop(name).await;
     }
 }
@@ -114,9 +114,9 @@ async fn one_trace_leads_from_a_bid_in_the_browser_to_the_invoice() {
     );
     let mut browser = tokio::net::TcpStream::connect(cluster.node("n1").ingress_address()).await.unwrap();
     browser.write_all(bid.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    browser.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
+    let mut response = String::new();
+    browser.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 204"), "{response}");
     cluster.advance(std::time::Duration::from_secs(3600)).await;
     stop(cluster).await;
 
@@ -153,11 +153,11 @@ async fn trace_leaves_the_program_as_the_edge_has_decided() {
         let setup = exporting(1, &collector, sampler).set(variable.0, variable.1);
         let cluster =
             setup.start(move || App::new("front", "1").add(Module::new("relay", factory.clone()).public())).await;
-        let answer = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
+        let response = RelayClient::new(cluster.client("n1")).unary(traced(Ask::default(), sent)).await.unwrap();
         stop(cluster).await;
         assert_eq!(collector.tree(PARENT, &["kind", "outpost.route"]), spans, "{variable:?}");
         let parent = collector.spans().first().map_or(PARENT.to_owned(), |span| span["id"].clone());
-        assert_eq!(answer.metadata().get("echo-trace").unwrap(), &format!("00-{TRACE}-{parent}-{passed} a=b c=d"));
+        assert_eq!(response.metadata().get("echo-trace").unwrap(), &format!("00-{TRACE}-{parent}-{passed} a=b c=d"));
     }
 }
 
@@ -198,7 +198,10 @@ async fn wrong_variable_stops_the_start_and_is_named() {
     ] {
         let variables = [("OTEL_TRACES_EXPORTER", "otlp"), ("OTEL_TRACES_SAMPLER", "traceidratio"), (name, value)];
         let environment = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let error = App::new("app", "1").start(&Sources { environment, ..Sources::on_free_ports() }).await.unwrap_err();
+        let error = App::new("app", "1")
+            .start(&ConfigSources { environment, ..ConfigSources::on_free_ports() })
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(&format!("{name} is `{value}`; ")), "{error}");
     }
 }

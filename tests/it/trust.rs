@@ -2,12 +2,12 @@
 
 use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
-use outpost::{Sources, StartError};
+use outpost::{ConfigSources, StartError};
 use outpost_identity::{mutual::Credentials, token::Token};
 use outpost_proto::{
     admin::v1::{
-        ApplyRequest, AuditRequest, AuditResponse, Cluster, CordonRequest, DescribeRequest, DrainRequest,
-        ForgetRequest, MoveRequest, admin_client::AdminClient,
+        ApplyRequest, AuditRequest, AuditResponse, Cluster, CordonRequest, DescribeRequest, DrainRequest, MoveRequest,
+        RemoveNodeRequest, admin_client::AdminClient,
     },
     audit,
     cluster::v1::{
@@ -43,8 +43,8 @@ async fn secured(count: usize, authority: &Arc<Authority>) -> (TestCluster, Arc<
 /// What the listener for nodes says to who asks whether it is there.
 async fn hello(channel: Channel) -> Result<String, Status> {
     let request = HelloRequest { cluster_name: "test".to_owned(), node: "stranger".to_owned() };
-    let answer = within("an answer or a refusal", PlacementClient::new(channel).hello(request)).await?;
-    Ok(answer.into_inner().node)
+    let response = within("an answer or a refusal", PlacementClient::new(channel).hello(request)).await?;
+    Ok(response.into_inner().node)
 }
 
 /// Whether nobody has answered: the connection ended before.
@@ -68,14 +68,14 @@ fn shown(authority: &Authority, uri: &str, kind: Kind) -> Credentials {
 async fn cluster_with_certificates_serves_and_moves_modules() {
     let authority = Arc::new(Authority::new());
     let (cluster, book) = secured(3, &authority).await;
-    let load = Load::start(&cluster, &cluster.names());
+    let load = Load::start(&cluster, &cluster.node_names());
     load.more(200).await;
     let home = cluster.host_of("kinds").await;
-    let target = cluster.names().into_iter().find(|name| *name != home).unwrap();
+    let target = cluster.node_names().into_iter().find(|name| *name != home).unwrap();
     cluster.move_module("kinds", &target).await;
     load.more(200).await;
     let report = load.stop().await;
-    report.assert_all_answered();
+    report.assert_all_responded();
     assert_eq!(book.executed_twice(), Vec::<String>::new());
     let view = cluster.view_at("n1").await;
     for seen in &view.nodes {
@@ -112,9 +112,9 @@ async fn node_port_refuses_callers_without_node_certificate() {
     assert!(is_of_no_use(&plain), "{plain:?}");
     let mut stream = TcpStream::connect(at).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = within("the end of the connection", stream.read_to_end(&mut answer)).await;
-    assert!(!answer.windows(4).any(|part| part == b"HTTP"), "{answer:?}");
+    let mut response = Vec::new();
+    let _ = within("the end of the connection", stream.read_to_end(&mut response)).await;
+    assert!(!response.windows(4).any(|part| part == b"HTTP"), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,7 +135,7 @@ async fn node_cannot_act_in_the_name_of_another() {
     assert!(refused.message().contains("node/n3") && refused.message().contains("`n2`"), "{refused:?}");
 
     let channel = |shown: &str| connection(at, &authority.credentials(&node(shown)));
-    let is_refused = |answer: Result<(), Status>, what: &str| match answer {
+    let is_refused = |response: Result<(), Status>, what: &str| match response {
         Err(status) if status.code() == Code::PermissionDenied => {}
         other => panic!("{what}: {other:?}"),
     };
@@ -148,8 +148,8 @@ async fn node_cannot_act_in_the_name_of_another() {
     let unasked = json!({"at": 1, "by": "alice", "command": {"drain": {"node": "n2", "why": "", "lose_state": false}}});
     for proposal in [leave, forged, unasked] {
         let request = ProposeRequest { cluster: view.id.clone(), proposal: proposal.to_string().into_bytes() };
-        let answer = PlacementClient::new(channel("n3")).propose(request).await;
-        is_refused(answer.map(drop), &proposal.to_string());
+        let response = PlacementClient::new(channel("n3")).propose(request).await;
+        is_refused(response.map(drop), &proposal.to_string());
     }
     let voters = vec![Voter { node: "n2".to_owned(), raft_id: 7 }];
     let request = ElectRequest { cluster_name: "test".to_owned(), voters, cluster: "made-up".to_owned() };
@@ -179,10 +179,10 @@ async fn node_cannot_act_in_the_name_of_another() {
     let call = MuxCall { id: 1, path, body: vec![0; 5].into(), ..Default::default() };
     let frame = CarryRequest { frame: Some(carry_request::Frame::Call(call)) };
     let frames = tokio_stream::once(frame).chain(tokio_stream::pending());
-    let mut answers = LinkClient::new(channel("n3")).carry(frames).await.unwrap().into_inner();
-    match within("an answer", answers.message()).await.unwrap().unwrap().frame.unwrap() {
-        carry_response::Frame::Answer(answer) => {
-            let text = format!("{:?}", String::from_utf8_lossy(&answer.encode_to_vec()));
+    let mut responses = LinkClient::new(channel("n3")).carry(frames).await.unwrap().into_inner();
+    match within("an answer", responses.message()).await.unwrap().unwrap().frame.unwrap() {
+        carry_response::Frame::Reply(response) => {
+            let text = format!("{:?}", String::from_utf8_lossy(&response.encode_to_vec()));
             assert!(text.contains("12") && text.contains("by%20way%20of%20a%20link"), "{text}");
         }
         other => panic!("{other:?}"),
@@ -190,8 +190,8 @@ async fn node_cannot_act_in_the_name_of_another() {
 }
 
 async fn described(at: SocketAddr, channel: Channel) -> Result<String, Status> {
-    let answer = within("an answer or a refusal", AdminClient::new(channel).describe(DescribeRequest {})).await?;
-    Ok(answer.into_inner().node.map(|node| node.name).unwrap_or_else(|| at.to_string()))
+    let response = within("an answer or a refusal", AdminClient::new(channel).describe(DescribeRequest {})).await?;
+    Ok(response.into_inner().node.map(|node| node.name).unwrap_or_else(|| at.to_string()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -216,9 +216,9 @@ async fn admin_api_refuses_callers_without_operator_certificate() {
 async fn node_with_unusable_credentials_does_not_start() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, _) = secured(1, &authority).await;
-    let folder = cluster::trust_of(&cluster, "n2");
-    fs::create_dir_all(&folder).unwrap();
-    let file = |name: &str, content: &str| replace(&folder.join(name), content);
+    let dir = cluster::trust_of(&cluster, "n2");
+    fs::create_dir_all(&dir).unwrap();
+    let file = |name: &str, content: &str| replace(&dir.join(name), content);
     let good = authority.issue(&node("n2"), Kind::Good);
     let put = |(certificate, key): &(String, String)| {
         file("n2.pem", certificate);
@@ -259,14 +259,14 @@ async fn node_with_unusable_credentials_does_not_start() {
 async fn gossip_sealed_with_an_unknown_key_is_ignored() {
     let authority = Arc::new(Authority::new());
     let (mut cluster, book) = secured(1, &authority).await;
-    let folder = cluster::trust_of(&cluster, "n2");
-    fs::create_dir_all(&folder).unwrap();
+    let dir = cluster::trust_of(&cluster, "n2");
+    fs::create_dir_all(&dir).unwrap();
     let (certificate, key) = authority.issue(&node("n2"), Kind::Good);
-    replace(&folder.join("n2.pem"), &certificate);
-    replace(&folder.join("n2.key"), &key);
-    replace(&folder.join("authorities.pem"), authority.pem());
+    replace(&dir.join("n2.pem"), &certificate);
+    replace(&dir.join("n2.key"), &key);
+    replace(&dir.join("authorities.pem"), authority.pem());
     // The certificate is good, the key is one that was removed.
-    replace(&folder.join("gossip.keys"), &gossip_keys(&[6]));
+    replace(&dir.join("gossip.keys"), &gossip_keys(&[6]));
     let app = witness::app("n2", &book);
     let sources = cluster.sources("n2");
     let stranger = async {
@@ -313,7 +313,7 @@ fn sees_keys(view: &Cluster, wanted: &[u8], count: usize) -> Result<(), String> 
 async fn keys_and_certificates_rotate_without_failed_calls() {
     let authority = Arc::new(Authority::new());
     let (cluster, book) = secured(3, &authority).await;
-    let names = cluster.names();
+    let names = cluster.node_names();
     let load = Load::start(&cluster, &names);
     load.more(100).await;
     let everywhere = async |what: &str, look: &dyn Fn(&Cluster) -> Result<(), String>| {
@@ -339,12 +339,12 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     // A node tells when it has taken up the next file, and it takes up all of them together.
     let expires = |view: &Cluster| view.nodes.iter().map(|node| node.certificate_expires_ms).collect::<Vec<_>>();
     for name in &names {
-        let folder = cluster::trust_of(&cluster, name);
+        let dir = cluster::trust_of(&cluster, name);
         let before = expires(&cluster.view_at(name).await);
         // Two files can't change at one moment: what does not fit together is not put in force.
         let (certificate, key) = next.issue(&node(name), Kind::Good);
-        replace(&folder.join(format!("{name}.key")), &key);
-        replace(&folder.join(format!("{name}.pem")), &certificate);
+        replace(&dir.join(format!("{name}.key")), &key);
+        replace(&dir.join(format!("{name}.pem")), &certificate);
         everywhere("the new certificate", &|view| match expires(view) != before {
             true => Ok(()),
             false => Err("the old one".to_owned()),
@@ -369,7 +369,7 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
     cluster.move_module("kinds", target).await;
     load.more(100).await;
     let report = load.stop().await;
-    report.assert_all_answered();
+    report.assert_all_responded();
     assert_eq!(book.executed_twice(), Vec::<String>::new());
 }
 
@@ -378,13 +378,13 @@ async fn keys_and_certificates_rotate_without_failed_calls() {
 #[ignore = "slow"]
 async fn revoked_node_is_shut_out_and_the_others_go_on() {
     let authority = Arc::new(Authority::new());
-    let lists = authority.write("revocations.pem", &authority.revocations(&[]));
+    let lists = authority.write("crl.pem", &authority.revocations(&[]));
     let book = Arc::new(Book::default());
-    let setup = cluster::secured_nodes(3, &authority).set("trust.revocations", lists.to_str().unwrap());
+    let setup = cluster::secured_nodes(3, &authority).set("trust.crl", lists.to_str().unwrap());
     let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let homes = [cluster.host_of("kinds").await, cluster.host_of("relay").await];
-    let gone = cluster.names().into_iter().find(|name| !homes.contains(name)).unwrap();
-    let rest: Vec<String> = cluster.names().into_iter().filter(|name| *name != gone).collect();
+    let gone = cluster.node_names().into_iter().find(|name| !homes.contains(name)).unwrap();
+    let rest: Vec<String> = cluster.node_names().into_iter().filter(|name| *name != gone).collect();
     let through_gone = async || KindsClient::new(cluster.client(&gone)).unary(Ask::default()).await;
     through_gone().await.unwrap();
     let other = &rest[0];
@@ -394,14 +394,14 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     for operator in [&alice, &bob] {
         described(admin, operator.clone()).await.unwrap();
     }
-    let folder = cluster::trust_of(&cluster, &gone);
-    let [certificate, key] = ["pem", "key"].map(|end| fs::read(folder.join(format!("{gone}.{end}"))).unwrap());
+    let dir = cluster::trust_of(&cluster, &gone);
+    let [certificate, key] = ["pem", "key"].map(|end| fs::read(dir.join(format!("{gone}.{end}"))).unwrap());
     let stolen = Credentials::from_pem(&certificate, &key, authority.pem().as_bytes(), wall()).unwrap();
     assert_eq!(hello(connection(at, &stolen)).await.unwrap(), *other);
 
     let load = Load::start(&cluster, &rest);
     load.more(100).await;
-    authority.write("revocations.pem", &authority.revocations(&[node(&gone), operator("alice")]));
+    authority.write("crl.pem", &authority.revocations(&[node(&gone), operator("alice")]));
     until("the stolen certificate to be refused", async || match hello(connection(at, &stolen)).await {
         Err(refused) if is_of_no_use(&refused) => Ok(()),
         other => Err(format!("{other:?}")),
@@ -415,16 +415,16 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
     described(admin, bob).await.unwrap();
     until("the connections of the node to end", async || match through_gone().await {
         Err(_) => Ok(()),
-        Ok(answer) => Err(format!("{answer:?}")),
+        Ok(response) => Err(format!("{response:?}")),
     })
     .await;
     load.more(200).await;
-    load.stop().await.assert_all_answered();
+    load.stop().await.assert_all_responded();
 
     // A certificate that is not in the list brings it back.
     let (certificate, key) = authority.issue(&node(&gone), Kind::Good);
-    replace(&folder.join(format!("{gone}.key")), &key);
-    replace(&folder.join(format!("{gone}.pem")), &certificate);
+    replace(&dir.join(format!("{gone}.key")), &key);
+    replace(&dir.join(format!("{gone}.pem")), &certificate);
     until("the node to be there again", async || through_gone().await.map(drop).map_err(|status| status.to_string()))
         .await;
 }
@@ -434,8 +434,8 @@ async fn revoked_node_is_shut_out_and_the_others_go_on() {
 async fn unusable_trust_files_are_reported_and_not_applied() {
     let authority = Arc::new(Authority::new());
     let (cluster, _) = secured(1, &authority).await;
-    let folder = cluster::trust_of(&cluster, "n1");
-    replace(&folder.join("n1.pem"), &authority.issue(&node("n1"), Kind::Expired).0);
+    let dir = cluster::trust_of(&cluster, "n1");
+    replace(&dir.join("n1.pem"), &authority.issue(&node("n1"), Kind::Expired).0);
     let told = |view: &Cluster| {
         let told = view.problems.iter().any(|problem| problem.contains("`n1`") && problem.contains("n1.pem"));
         told.then_some(()).ok_or_else(|| format!("{:?}", view.problems))
@@ -443,11 +443,11 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
     cluster.wait_until_at("n1", "the fault to be told", told).await;
     let at = cluster.node("n1").cluster_address();
     assert_eq!(hello(connection(at, &authority.credentials(&node("n2")))).await.unwrap(), "n1");
-    let answer = KindsClient::new(cluster.client("n1")).unary(Ask::default()).await;
-    assert!(answer.is_ok(), "{answer:?}");
+    let response = KindsClient::new(cluster.client("n1")).unary(Ask::default()).await;
+    assert!(response.is_ok(), "{response:?}");
     let (certificate, key) = authority.issue(&node("n1"), Kind::Good);
-    replace(&folder.join("n1.key"), &key);
-    replace(&folder.join("n1.pem"), &certificate);
+    replace(&dir.join("n1.key"), &key);
+    replace(&dir.join("n1.pem"), &certificate);
     let mended = |view: &Cluster| match view.problems.is_empty() {
         true => Ok(()),
         false => Err(format!("{:?}", view.problems)),
@@ -456,7 +456,7 @@ async fn unusable_trust_files_are_reported_and_not_applied() {
 }
 
 fn cordon(node: &str, cordoned: bool) -> CordonRequest {
-    CordonRequest { node: node.to_owned(), cordoned, by: "whoever".to_owned() }
+    CordonRequest { node: node.to_owned(), cordoned, author: "whoever".to_owned() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -472,7 +472,7 @@ async fn operators_are_limited_to_their_scope() {
     let cluster = setup.start_each(move |node| witness::app(node, &book)).await;
     let at = cluster.node("n1").admin_address().unwrap();
     let client = |name: &str| AdminClient::new(connection(at, &authority.credentials(&operator(name))));
-    let is_forbidden = |answer: Result<(), Status>, part: &str| match answer {
+    let is_forbidden = |response: Result<(), Status>, part: &str| match response {
         Err(status) => {
             assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
             assert!(status.message().contains(part), "{part} in {status:?}");
@@ -498,7 +498,7 @@ async fn operators_are_limited_to_their_scope() {
     is_forbidden(deploy.cordon(cordon("n2", true)).await.map(drop), "only change kinds");
     is_forbidden(deploy.drain(DrainRequest { node: "n2".to_owned(), ..Default::default() }).await.map(drop), "kinds");
     is_forbidden(deploy.apply(ApplyRequest::default()).await.map(drop), "needs `admin`");
-    is_forbidden(deploy.forget(ForgetRequest::default()).await.map(drop), "needs `admin`");
+    is_forbidden(deploy.remove_node(RemoveNodeRequest::default()).await.map(drop), "needs `admin`");
 
     // The file is followed; one that is of no use is not.
     authority.write("operators.toml", &file("root"));
@@ -533,7 +533,7 @@ async fn operator_changes_form_one_audit_chain() {
     assert_eq!(chains[0], chains[1], "each node has the same");
     let AuditResponse { previous, entries } = &chains[0];
     assert_eq!(audit::first_break(previous, entries), None);
-    let told: Vec<_> = entries.iter().map(|entry| (entry.by.as_str(), entry.kind.as_str())).collect();
+    let told: Vec<_> = entries.iter().map(|entry| (entry.author.as_str(), entry.kind.as_str())).collect();
     // What the certificate says, whatever the tool said.
     let [alice, bob] = names;
     let on = "cordon";
@@ -558,8 +558,8 @@ fn bearer<T>(message: T, token: &Token) -> Request<T> {
 }
 
 /// The message of an answer that has to be a refusal with this code, and without the token that all of them begin like.
-fn refused<T>(answer: Result<T, Status>, code: Code) -> String {
-    let status = answer.map(drop).unwrap_err();
+fn refused<T>(response: Result<T, Status>, code: Code) -> String {
+    let status = response.map(drop).unwrap_err();
     assert_eq!(status.code(), code, "{status:?}");
     assert!(!format!("{status:?}").contains("outpost_token_"), "{status:?}");
     status.message().to_owned()
@@ -590,7 +590,7 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
         client(name).cordon(bearer(cordon("n2", false), &ci)).await.unwrap();
     }
     let audit = client("n1").audit(bearer(AuditRequest {}, &viewer)).await.unwrap().into_inner();
-    let told: Vec<_> = audit.entries.iter().map(|entry| entry.by.as_str()).collect();
+    let told: Vec<_> = audit.entries.iter().map(|entry| entry.author.as_str()).collect();
     assert_eq!(told, ["ci"; 4]);
 
     let too_small = refused(client("n1").cordon(bearer(cordon("n2", true), &viewer)).await, Code::PermissionDenied);
@@ -639,11 +639,12 @@ async fn operators_may_show_a_token_in_place_of_a_certificate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_without_certificates_work_only_on_loopback() {
-    let folder = tempfile::tempdir().unwrap();
-    let operators = folder.path().join("operators.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let operators = dir.path().join("operators.toml");
     let book = Arc::new(Book::default());
     let start = async |sources: &[(&str, &str)]| {
-        let sources = sources.iter().fold(Sources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
+        let sources =
+            sources.iter().fold(ConfigSources::on_free_ports(), |sources, (key, value)| sources.set(key, value));
         witness::app("n1", &book).start(&sources.set("admin.operators", operators.to_str().unwrap())).await
     };
     fs::write(&operators, "[ci]\nscope = \"operate\"").unwrap();
@@ -660,5 +661,5 @@ async fn tokens_without_certificates_work_only_on_loopback() {
     refused(client.describe(DescribeRequest {}).await, Code::Unauthenticated);
     refused(client.describe(bearer(DescribeRequest {}, &token(2))).await, Code::Unauthenticated);
     client.describe(bearer(DescribeRequest {}, &ci)).await.unwrap();
-    refused(client.forget(bearer(ForgetRequest::default(), &ci)).await, Code::PermissionDenied);
+    refused(client.remove_node(bearer(RemoveNodeRequest::default(), &ci)).await, Code::PermissionDenied);
 }

@@ -75,7 +75,7 @@ async fn incompatible_version_is_refused_and_difference_named() {
     let error = cluster.try_add("n3").await.unwrap_err().to_string();
     let versions = "kinds: its version 2.0.0 does not fit with version 1.0.0 on n";
     let problem = "the field is gone";
-    for part in [versions, problem, "outpost check-compat", "cluster.allow_incompatible = [\"api:kinds:"] {
+    for part in [versions, problem, "outpost cluster check-compat", "cluster.allow_incompatible = [\"api:kinds:"] {
         assert!(error.contains(part), "no `{part}` in: {error}");
     }
     // One that fits is.
@@ -102,7 +102,7 @@ async fn incompatible_node_gets_module_after_old_nodes_leave() {
     let (mut cluster, changed) = upgraded(nodes(1)).await;
     changed.store(true, Ordering::Relaxed);
     add_with_override(&mut cluster, "n2").await;
-    let status = cluster.begin_move("kinds", "n2").await.unwrap_err();
+    let status = cluster.start_move("kinds", "n2").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     assert!(status.message().contains("does not fit with version 1.0.0 on n1"), "{status:?}");
     assert!(why(&cluster, "kinds").await.contains("does not fit"));

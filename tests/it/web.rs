@@ -20,7 +20,7 @@ use http::{HeaderValue, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, client::conn, ext::Protocol};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use outpost::{App, BoxError, Budget, Module, Sources, web::Remote};
+use outpost::{App, BoxError, Budget, ConfigSources, Module, web::ConnectionInfo};
 use outpost_testkit::{until, within};
 use outpost_tests::{
     authority::{Authority, Kind},
@@ -84,7 +84,9 @@ pub(crate) fn router() -> Router {
         .route("/large", get(async || vec![b'x'; 3 << 20]))
         .route(
             "/who",
-            get(async |Extension(remote): Extension<Remote>| format!("{} {}", remote.address, remote.is_secure)),
+            get(async |Extension(remote): Extension<ConnectionInfo>| {
+                format!("{} {}", remote.address, remote.is_secure)
+            }),
         )
         .route("/panic", get(async || -> &str { panic!("as the test has asked") }))
         .route("/echo", get(echo))
@@ -156,7 +158,7 @@ pub(crate) fn plain(path: &str) -> Request {
 }
 
 /// Returns all that a client sees of an answer, and the beginning of its body.
-pub(crate) async fn answer(at: SocketAddr, request: Request) -> String {
+pub(crate) async fn fetch_text(at: SocketAddr, request: Request) -> String {
     let mut tasks = JoinSet::new();
     let (head, body) = within("an answer", send(at, request, &mut tasks)).await.into_parts();
     let fields = [
@@ -180,9 +182,9 @@ pub(crate) async fn answer(at: SocketAddr, request: Request) -> String {
 #[tokio::test]
 async fn panic_ends_one_request_and_routes_have_their_figures() {
     let (cluster, [other, _]) = start(nodes(1), |it| it).await;
-    assert!(answer(other, plain("/panic")).await.starts_with("500"));
+    assert!(fetch_text(other, plain("/panic")).await.starts_with("500"));
     for id in 0..3 {
-        assert!(answer(other, plain(&format!("/orders/{id}"))).await.starts_with("200"));
+        assert!(fetch_text(other, plain(&format!("/orders/{id}"))).await.starts_with("200"));
     }
     let metrics = scrape(cluster.node("n1")).await;
     assert!(metrics.labels("method").contains("GET /orders/{id}"), "{:?}", metrics.labels("method"));
@@ -194,7 +196,7 @@ async fn url_and_route_beyond_ascii_work_at_each_node_with_and_without_a_body() 
     let (cluster, addresses) = start(nodes(1), |it| it).await;
     for (node, at) in ["n1", "n2"].into_iter().zip(addresses) {
         for (verb, body) in [("GET", ""), ("POST", "text")] {
-            let response = answer(at, ask(verb, "/café?q=größe").body(Body::from(body)).unwrap()).await;
+            let response = fetch_text(at, ask(verb, "/café?q=größe").body(Body::from(body)).unwrap()).await;
             assert!(response.starts_with("200") && response.contains("/café?q=größe"), "{verb} at {node}: {response}");
         }
         let metrics = scrape(cluster.node(node)).await;
@@ -245,8 +247,8 @@ async fn moves_fail_no_request_also_from_every_node_to_one() {
     let load = async |at| {
         loop {
             for request in [plain("/show"), ask("POST", "/show").body(Body::from("text")).unwrap()] {
-                let answer = answer(at, request).await;
-                assert!(answer.starts_with("200"), "{answer}");
+                let response = fetch_text(at, request).await;
+                assert!(response.starts_with("200"), "{response}");
             }
         }
     };
@@ -273,7 +275,7 @@ async fn move_from_every_node_keeps_the_instance_of_its_target() {
         echoes(&mut socket).await;
     }
     let events = cluster.events("site").await;
-    assert!(events.iter().all(|(kind, _)| kind != "move-begun"), "{events:?}");
+    assert!(events.iter().all(|(kind, _)| kind != "move-started"), "{events:?}");
 }
 
 pub(crate) async fn socket(at: SocketAddr) -> Result<WebSocketStream<TcpStream>, String> {
@@ -316,7 +318,7 @@ async fn sockets_echo_by_each_protocol_and_node_and_hold_no_permit() {
 
 #[tokio::test]
 async fn move_closes_sockets_with_1012() {
-    let (cluster, addresses) = start(nodes(1).set("cluster.stream_grace", "50ms"), |it| it).await;
+    let (cluster, addresses) = start(nodes(1).set("cluster.stream_grace_period", "50ms"), |it| it).await;
     let mut open = Vec::new();
     for at in addresses {
         open.push(socket(at).await.unwrap());
@@ -342,9 +344,9 @@ async fn sockets_have_a_limit_of_their_own_and_a_stop_closes_them_with_1012() {
         }
         assert!(connect().await.unwrap_err().to_string().contains("503"));
     }
-    assert!(answer(at, plain("/orders/1")).await.starts_with("200"));
+    assert!(fetch_text(at, plain("/orders/1")).await.starts_with("200"));
     let (report, codes) = tokio::join!(cluster.stop("n1"), join_all(open.iter_mut().map(close_code)));
-    assert_eq!((report.calls_cut, codes), (0, vec![1012; 20]));
+    assert_eq!((report.calls_cancelled, codes), (0, vec![1012; 20]));
 }
 
 #[tokio::test]
@@ -354,13 +356,13 @@ async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
     let files = [
         ("certificate", server.certificate),
         ("key", server.key),
-        ("client_authorities", authority.write("clients.pem", authority.pem())),
-        ("client_revocations", authority.write("revocations.pem", &authority.revocations(&[]))),
+        ("client_ca", authority.write("clients.pem", authority.pem())),
+        ("client_crl", authority.write("crl.pem", &authority.revocations(&[]))),
     ];
-    let set = |sources: Sources, (key, path): &(_, PathBuf)| {
+    let set = |sources: ConfigSources, (key, path): &(_, PathBuf)| {
         sources.set(&format!("ingress.tls.{key}"), path.to_str().unwrap())
     };
-    let node = app(site()).start(&files.iter().fold(Sources::on_free_ports(), set)).await.unwrap();
+    let node = app(site()).start(&files.iter().fold(ConfigSources::on_free_ports(), set)).await.unwrap();
     let name = "spiffe://example.org/web".to_owned();
     let (certificate, key) = authority.issue(&name, Kind::Good);
     let mut roots = RootCertStore::empty();
@@ -384,7 +386,7 @@ async fn pages_and_sockets_go_by_tls_and_end_with_a_revoked_certificate() {
 
     let (mut socket, _) = client_async("wss://localhost/echo", connect().await).await.unwrap();
     echoes(&mut socket).await;
-    authority.write("revocations.pem", &authority.revocations(&[name]));
+    authority.write("crl.pem", &authority.revocations(&[name]));
     until("the revocation", async || who().await.map_or(Ok(()), Err)).await;
     // Open calls get half a minute.
     tokio::time::pause();
@@ -402,7 +404,7 @@ async fn web_module_whose_requests_would_go_elsewhere_fails_the_start() {
         (other().host("shop.example:443"), "without a port"),
         (Module::worker("other", async || Ok::<_, BoxError>(())).at("/a"), "only a module of `Module::web`"),
     ] {
-        let error = app(site()).add(module).start(&Sources::on_free_ports()).await.unwrap_err().to_string();
+        let error = app(site()).add(module).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 }

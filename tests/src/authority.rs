@@ -40,7 +40,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
-    folder: TempDir,
+    dir: TempDir,
     /// The serial numbers of issued certificates, with their URIs.
     issued: Mutex<Vec<(String, SerialNumber)>>,
 }
@@ -131,8 +131,8 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect("a key");
         let pem = params.self_signed(&key).expect("a certificate").pem();
-        let folder = tempfile::tempdir().expect("a folder");
-        Self { pem, issuer: Issuer::new(params, key), folder, issued: Mutex::default() }
+        let dir = tempfile::tempdir().expect("a folder");
+        Self { pem, issuer: Issuer::new(params, key), dir, issued: Mutex::default() }
     }
 
     /// Returns the authority's own certificate, for those who should trust it.
@@ -231,7 +231,7 @@ impl Authority {
     /// # Panics
     /// When the file can't be written.
     pub fn write(&self, name: &str, content: &str) -> PathBuf {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         replace(&path, content);
         path
     }

@@ -32,7 +32,7 @@ pub struct Call {
     /// The time when the call had ended.
     pub ended: Instant,
     /// The process that answered and the time of its answer by the machine's clock, in microseconds; or the error.
-    pub answer: Result<(u32, u64), Status>,
+    pub response: Result<(u32, u64), Status>,
 }
 
 /// Asks a node which process answers.
@@ -67,9 +67,9 @@ impl Load {
         self.clients.spawn(async move {
             while !stop.is_cancelled() {
                 let sent = Instant::now();
-                let answer = tell_process(channel.clone(), service, limit).await;
-                let failed = answer.is_err();
-                let call = Call { client: client.clone(), sent, ended: Instant::now(), answer };
+                let response = tell_process(channel.clone(), service, limit).await;
+                let failed = response.is_err();
+                let call = Call { client: client.clone(), sent, ended: Instant::now(), response };
                 calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
                 // A stopped server refuses calls at once, and a running one should not use the whole machine: both need
                 // a pause.
@@ -105,10 +105,10 @@ impl Load {
     /// Waits until each client has got answers to more than this many calls that it has sent from now on.
     pub async fn more(&self, wanted: usize) {
         let began = Instant::now();
-        let answers = |calls: &[Call], client: &str| {
-            calls.iter().filter(|call| call.client == client && call.sent > began && call.answer.is_ok()).count()
+        let responses = |calls: &[Call], client: &str| {
+            calls.iter().filter(|call| call.client == client && call.sent > began && call.response.is_ok()).count()
         };
-        self.until("more answers", |calls| self.stops.keys().all(|client| answers(calls, client) > wanted)).await;
+        self.until("more answers", |calls| self.stops.keys().all(|client| responses(calls, client) > wanted)).await;
     }
 
     /// Waits until the running calls have ended. Returns all calls.
@@ -135,7 +135,7 @@ pub fn was_not_read(status: &Status) -> bool {
 #[must_use]
 pub fn failures(calls: &[Call]) -> Vec<String> {
     let Some(first) = calls.iter().map(|call| call.sent).min() else { return Vec::new() };
-    let failed = calls.iter().filter_map(|call| Some((call, call.answer.as_ref().err()?)));
+    let failed = calls.iter().filter_map(|call| Some((call, call.response.as_ref().err()?)));
     failed
         .map(|(call, status)| {
             let sent = call.sent - first;
@@ -148,8 +148,8 @@ pub fn failures(calls: &[Call]) -> Vec<String> {
 /// Returns the longest time between two answers to a client.
 #[must_use]
 pub fn longest_silence(calls: &[Call], client: &str) -> Duration {
-    let answered = calls.iter().filter(|call| call.client == client && call.answer.is_ok());
-    let mut ends: Vec<Instant> = answered.map(|call| call.ended).collect();
+    let responded = calls.iter().filter(|call| call.client == client && call.response.is_ok());
+    let mut ends: Vec<Instant> = responded.map(|call| call.ended).collect();
     ends.sort_unstable();
     ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
@@ -158,10 +158,10 @@ pub fn longest_silence(calls: &[Call], client: &str) -> Duration {
 /// so two concurrent owners would appear in turns.
 #[must_use]
 pub fn owners(calls: &[Call]) -> Vec<u32> {
-    let mut answers: Vec<(u64, u32)> =
-        calls.iter().filter_map(|call| call.answer.as_ref().ok()).map(|(pid, at)| (*at, *pid)).collect();
-    answers.sort_unstable();
-    let mut owners: Vec<u32> = answers.into_iter().map(|(_, pid)| pid).collect();
+    let mut responses: Vec<(u64, u32)> =
+        calls.iter().filter_map(|call| call.response.as_ref().ok()).map(|(pid, at)| (*at, *pid)).collect();
+    responses.sort_unstable();
+    let mut owners: Vec<u32> = responses.into_iter().map(|(_, pid)| pid).collect();
     owners.dedup();
     owners
 }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use outpost::Sources;
+use outpost::ConfigSources;
 pub use outpost_testkit::{
     Setup, TestCluster, connection,
     view::{module, serves, settled},
@@ -23,7 +23,7 @@ pub fn nodes(count: usize) -> Setup {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let setup = outpost_testkit::nodes(count).voters(1).without_relays();
-    setup.unset("cluster.lease").unset("cluster.call_wait").unset("store.url")
+    setup.unset("cluster.lease_duration").unset("cluster.max_call_wait").unset("store.url")
 }
 
 /// Puts a proxy in front of a node. Other nodes reach the node through the proxy.
@@ -39,7 +39,7 @@ pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
     let issuer = Arc::clone(authority);
     let authority = Arc::clone(authority);
     nodes(count).set("cluster.name", "test").with_trust(
-        move |node, folder, sources| secure(&issuer, node, &trust_in(folder, node), sources),
+        move |node, dir, sources| secure(&issuer, node, &trust_in(dir, node), sources),
         move |address| authority::connection(address, &authority.credentials(&authority::operator("tests"))),
     )
 }
@@ -47,28 +47,28 @@ pub fn secured_nodes(count: usize, authority: &Arc<Authority>) -> Setup {
 /// Returns the folder with a node's `NODE.pem`, `NODE.key`, `authorities.pem` and `gossip.keys`.
 #[must_use]
 pub fn trust_of(cluster: &TestCluster, node: &str) -> PathBuf {
-    trust_in(cluster.folder(), node)
+    trust_in(cluster.dir(), node)
 }
 
-fn trust_in(folder: &Path, node: &str) -> PathBuf {
-    folder.join(format!("{node}-trust"))
+fn trust_in(dir: &Path, node: &str) -> PathBuf {
+    dir.join(format!("{node}-trust"))
 }
 
-fn secure(authority: &Authority, node: &str, folder: &Path, sources: Sources) -> Sources {
-    let certificate = folder.join(format!("{node}.pem"));
-    let key = folder.join(format!("{node}.key"));
-    let authorities = folder.join("authorities.pem");
-    let gossip = folder.join("gossip.keys");
+fn secure(authority: &Authority, node: &str, dir: &Path, sources: ConfigSources) -> ConfigSources {
+    let certificate = dir.join(format!("{node}.pem"));
+    let key = dir.join(format!("{node}.key"));
+    let authorities = dir.join("authorities.pem");
+    let gossip = dir.join("gossip.keys");
     // An existing folder is kept, since a test may have changed its files.
-    if !folder.exists() {
-        std::fs::create_dir_all(folder).expect("a folder for certificates");
+    if !dir.exists() {
+        std::fs::create_dir_all(dir).expect("a folder for certificates");
         let (pem, secret) = authority.issue(&authority::node(node), Kind::Good);
         authority::replace(&certificate, &pem);
         authority::replace(&key, &secret);
         authority::replace(&authorities, authority.pem());
         authority::replace(&gossip, &authority::gossip_keys(&[7]));
     }
-    let files = [("certificate", certificate), ("key", key), ("authorities", authorities), ("gossip_keys", gossip)];
+    let files = [("certificate", certificate), ("key", key), ("ca", authorities), ("gossip_keys", gossip)];
     files.iter().fold(sources, |sources, (key, path)| sources.set(&format!("trust.{key}"), &path.to_string_lossy()))
 }
 

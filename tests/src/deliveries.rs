@@ -60,8 +60,8 @@ impl Ledger {
     ///
     /// # Panics
     /// After 20 seconds.
-    pub async fn begun(&self, text: &str, times: usize) {
-        let begun = async {
+    pub async fn started(&self, text: &str, times: usize) {
+        let started = async {
             loop {
                 let changed = self.changed.notified();
                 if self.runs(text).len() >= times {
@@ -70,7 +70,7 @@ impl Ledger {
                 changed.await;
             }
         };
-        let waited = timeout(Duration::from_secs(20), begun).await;
+        let waited = timeout(Duration::from_secs(20), started).await;
         assert!(waited.is_ok(), "waited for {times} runs of {text:?}, there are {:?}", self.runs(text));
     }
 

@@ -36,7 +36,7 @@ pub use linear::Deed;
 const PAUSE: Duration = Duration::from_millis(2);
 const LONGER_PAUSE: Duration = Duration::from_millis(20);
 /// The time that a caller waits for an answer after the deadline, since a frozen node sends none.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 /// The number of calls to one register. It is small, so that the checker can find their order.
 const CALLS_OF_A_REGISTER: u64 = 48;
 
@@ -156,7 +156,7 @@ impl Callers {
                     _ => about_a_register(&of, turns.fetch_add(1, Ordering::Relaxed), round * 1000 + number),
                 };
                 let sent = Instant::now();
-                let told = timeout(limit + PATIENCE, make(channel.clone(), &what, limit)).await;
+                let told = timeout(limit + RESPONSE_GRACE, make(channel.clone(), &what, limit)).await;
                 let told = told.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer, and no end")));
                 let outcome = Outcome::of(told);
                 let pause = if matches!(outcome, Outcome::Done(..)) { PAUSE } else { LONGER_PAUSE };
@@ -340,13 +340,13 @@ impl History {
         let mut registers: HashMap<&str, Vec<(&Call, Operation)>> = HashMap::new();
         for call in &self.calls {
             let What::Register(key, deed) = &call.what else { continue };
-            let answer = match &call.outcome {
+            let response = match &call.outcome {
                 Outcome::Done(number, _) => Some((call.ended, *number)),
                 // A read whose answer was lost has no visible effect.
                 Outcome::Unknown(_) if *deed != Deed::Get => None,
                 Outcome::Unknown(_) | Outcome::NotExecuted(_) => continue,
             };
-            let operation = Operation { deed: *deed, sent: call.sent, answer };
+            let operation = Operation { deed: *deed, sent: call.sent, response };
             registers.entry(key).or_default().push((call, operation));
         }
         for (key, calls) in &registers {
@@ -364,10 +364,10 @@ impl History {
     ///
     /// # Errors
     /// The contradictions.
-    pub fn kept(&self, list: &ListResponse, losses: Losses) -> Result<Figures, String> {
+    pub fn kept(&self, list: &ListResponse, losses: Losses) -> Result<HistoryStats, String> {
         let places: HashMap<&str, i64> = list.ids.iter().map(String::as_str).zip(1..).collect();
-        let mut figures = Figures { sent: self.calls.len(), ..Figures::default() };
-        figures.twice = list.repeated.len() + list.ids.len() - places.len();
+        let mut stats = HistoryStats { sent: self.calls.len(), ..HistoryStats::default() };
+        stats.twice = list.repeated.len() + list.ids.len() - places.len();
         let mut epochs: BTreeMap<u64, (Vec<i64>, Vec<i64>)> = BTreeMap::new();
         let mut wrong = Vec::new();
         for call in &self.calls {
@@ -377,7 +377,7 @@ impl History {
             };
             match &call.outcome {
                 Outcome::Done(number, served) => {
-                    figures.acknowledged += 1;
+                    stats.acknowledged += 1;
                     if matches!(call.what, What::Register(..)) {
                         continue;
                     }
@@ -392,15 +392,15 @@ impl History {
                     }
                 }
                 Outcome::NotExecuted(_) => {
-                    figures.not_executed += 1;
+                    stats.not_executed += 1;
                     if place.is_some() {
                         wrong.push(format!("it has run: {}", self.tell(call)));
                     }
                 }
-                Outcome::Unknown(_) => figures.unknown += 1,
+                Outcome::Unknown(_) => stats.unknown += 1,
             }
         }
-        figures.lost = epochs.values().map(|(_, gone)| gone.len()).sum();
+        stats.lost = epochs.values().map(|(_, gone)| gone.len()).sum();
         let first_there = epochs.iter().find(|(_, (there, _))| !there.is_empty()).map(|(epoch, _)| *epoch);
         for (epoch, (there, gone)) in &epochs {
             let allowed = match losses {
@@ -412,13 +412,13 @@ impl History {
                 wrong.push(format!("of epoch {epoch} {} are lost and {} are there", gone.len(), there.len()));
             }
         }
-        if figures.twice > 0 {
+        if stats.twice > 0 {
             let known: HashSet<&str> = list.repeated.iter().map(String::as_str).collect();
             wrong.push(format!("twice: {:?}", known.iter().take(5).collect::<Vec<_>>()));
         }
         match wrong.len() {
-            0 => Ok(figures),
-            count => Err(format!("{count} wrongs, of which:\n{}\n{figures}", wrong[..count.min(10)].join("\n"))),
+            0 => Ok(stats),
+            count => Err(format!("{count} wrongs, of which:\n{}\n{stats}", wrong[..count.min(10)].join("\n"))),
         }
     }
 
@@ -472,7 +472,7 @@ impl History {
 
 /// The number of calls and entries, by outcome.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Figures {
+pub struct HistoryStats {
     /// The calls that were sent.
     pub sent: usize,
     /// The calls that were acknowledged.
@@ -487,7 +487,7 @@ pub struct Figures {
     pub twice: usize,
 }
 
-impl std::fmt::Display for Figures {
+impl std::fmt::Display for HistoryStats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { sent, acknowledged, not_executed, unknown, lost, twice } = self;
         write!(f, "{sent} calls: {acknowledged} acknowledged, {not_executed} not executed, {unknown} unknown; ")?;

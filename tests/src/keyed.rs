@@ -13,7 +13,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use outpost::{BoxError, Context, Entities, Entity, Module, Restart, SerdeState, State};
+use outpost::{BoxError, Context, Entities, Entity, Module, RestartPolicy, SerdeState, State};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -123,7 +123,7 @@ impl KeyedCounter for Counters {
         tokio::task::yield_now().await;
         **counter = before.value + amount;
         if crashes {
-            self.ctx.supervise("crash", Restart::Always, || async { Err("the test has asked for this".into()) });
+            self.ctx.supervise("crash", RestartPolicy::Always, || async { Err("the test has asked for this".into()) });
         }
         assert!(!panics, "the test has asked for this");
         self.rig.firings.fetch_add(counter.idempotency_key().is_some().into(), SeqCst);
@@ -133,7 +133,7 @@ impl KeyedCounter for Counters {
                 counter
                     .remind("later", if every_ms > 0 { once.every(Duration::from_millis(every_ms)) } else { once })?;
             }
-            Some(_) => drop(counter.cancel("later")),
+            Some(_) => drop(counter.cancel_reminder("later")),
             None if deletes => counter.delete(),
             None => {}
         }

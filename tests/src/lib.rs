@@ -45,7 +45,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use outpost::{App, BoxError, Caller, Client, Module};
+use outpost::{App, BoxError, Caller, ClientIdentity, Module};
 use tokio::{sync::Notify, task};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming, metadata::MetadataMap};
@@ -187,16 +187,16 @@ fn wall_clock_us() -> u128 {
 /// Describes a caller: `certificate CN, token SUBJECT (SCOPES), through relay`, as far as these exist, or `nobody`.
 fn describe(caller: &Caller) -> String {
     let client = caller.client();
-    let certificate = client.and_then(Client::certificate).map(|name| format!("certificate {name}"));
-    let token = client.and_then(Client::token);
+    let certificate = client.and_then(ClientIdentity::certificate).map(|name| format!("certificate {name}"));
+    let token = client.and_then(ClientIdentity::token);
     let token = token.map(|token| format!("token {} ({})", token.subject(), token.scopes().join(" ")));
-    let relayed = caller.may_have_come_through("relay").then(|| "through relay".to_owned());
+    let relayed = caller.may_have_passed_through("relay").then(|| "through relay".to_owned());
     let all: Vec<String> = certificate.into_iter().chain(token).chain(relayed).collect();
     if all.is_empty() { "nobody".to_owned() } else { all.join(", ") }
 }
 
 impl Obedient {
-    async fn answer(&self, ask: Ask) -> Result<Answer, Status> {
+    async fn respond(&self, ask: Ask) -> Result<Answer, Status> {
         if self.is_sick.load(Ordering::SeqCst) {
             return Err(Status::unavailable("sick"));
         }
@@ -226,7 +226,7 @@ impl Obedient {
     }
 
     /// Streams `ask.count` answers, and then performs the deed.
-    fn answers(self, ask: Ask) -> impl Stream<Item = Result<Answer, Status>> + Send {
+    fn responses(self, ask: Ask) -> impl Stream<Item = Result<Answer, Status>> + Send {
         let count = ask.count;
         let plain = Ask { deed: Deed::Unspecified.into(), ..ask.clone() };
         let deed = (ask.deed() != Deed::Unspecified).then_some(ask);
@@ -234,7 +234,7 @@ impl Obedient {
         tokio_stream::iter((0..count).map(move |_| plain.clone()).chain(deed)).then(move |ask| {
             let this = self.clone();
             let _ = &running;
-            async move { this.answer(ask).await }
+            async move { this.respond(ask).await }
         })
     }
 }
@@ -269,7 +269,7 @@ impl Kinds for Obedient {
         let caller = request.remote_addr().map_or_else(|| "none".to_owned(), |address| address.ip().to_string());
         let ask = request.into_inner();
         let tells_caller = ask.deed() == Deed::TellCaller;
-        *response.get_mut() = self.answer(ask).await?;
+        *response.get_mut() = self.respond(ask).await?;
         if tells_caller {
             response.get_mut().text = caller;
         }
@@ -284,8 +284,8 @@ impl Kinds for Obedient {
     async fn server_stream(&self, request: Request<Ask>) -> Result<Response<Answers>, Status> {
         let mut response = Response::new(());
         echo(&request, &mut response);
-        let answers = self.clone().answers(request.into_inner());
-        Ok(response.map(|()| -> Answers { Box::pin(answers) }))
+        let responses = self.clone().responses(request.into_inner());
+        Ok(response.map(|()| -> Answers { Box::pin(responses) }))
     }
 
     async fn client_stream(&self, request: Request<Streaming<Ask>>) -> Result<Response<Answer>, Status> {
@@ -295,8 +295,8 @@ impl Kinds for Obedient {
         let mut asks = request.into_inner();
         while let Some(ask) = asks.message().await? {
             self.seen.count(&self.seen.requests);
-            let answer = self.answer(ask).await?;
-            response.get_mut().text.push_str(&answer.text);
+            let reply = self.respond(ask).await?;
+            response.get_mut().text.push_str(&reply.text);
             response.get_mut().number += 1;
         }
         self.seen.count(&self.seen.uploads);
@@ -310,12 +310,12 @@ impl Kinds for Obedient {
         echo(&request, &mut response);
         let this = self.clone();
         let running = self.seen.enter();
-        let answers = request.into_inner().then(move |ask| {
+        let responses = request.into_inner().then(move |ask| {
             let this = this.clone();
             let _ = &running;
-            async move { this.answer(ask?).await }
+            async move { this.respond(ask?).await }
         });
-        Ok(response.map(|()| -> Answers { Box::pin(answers) }))
+        Ok(response.map(|()| -> Answers { Box::pin(responses) }))
     }
 }
 
@@ -348,7 +348,7 @@ pub async fn relay(kinds: KindsHandle) -> Result<RelayServer<impl Relay>, BoxErr
 impl Everywhere for Obedient {
     async fn unary(&self, request: Request<Ask>) -> Result<Response<Answer>, Status> {
         let _running = self.seen.enter();
-        self.answer(request.into_inner()).await.map(Response::new)
+        self.respond(request.into_inner()).await.map(Response::new)
     }
 }
 
@@ -356,7 +356,7 @@ impl Everywhere for Obedient {
 #[must_use]
 pub fn fleet() -> App {
     let everywhere = || async { Ok::<_, BoxError>(EverywhereServer::new(Obedient::default())) };
-    // Raise the version when the services change. Else `tests/upgrade.sh` can't roll back to the last release.
+    // Raise the version when the services change. Else `tests/e2e/upgrade.sh` can't roll back to the last release.
     app_of_version("1.1.0", Obedient::default()).add(Module::new("everywhere", everywhere).public().on_every_node())
 }
 

@@ -20,7 +20,7 @@ use std::collections::HashSet;
 use tokio::time::Instant;
 
 /// The largest number of operations of one register that can be checked.
-pub const MOST: usize = 128;
+pub const MAX_OPERATIONS: usize = 128;
 
 /// An operation of a register, whose first value is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,13 +41,13 @@ pub struct Operation {
     /// The time when the call was sent. It did not run earlier.
     pub sent: Instant,
     /// The time and value of the answer. A call without an answer may run at any later time, or never.
-    pub answer: Option<(Instant, i64)>,
+    pub response: Option<(Instant, i64)>,
 }
 
 impl Operation {
     /// Returns the value after this operation, or `None` if the answer contradicts the value before.
     fn after(&self, value: i64) -> Option<i64> {
-        let told = self.answer.map(|(_, answer)| answer);
+        let told = self.response.map(|(_, response)| response);
         match self.deed {
             Deed::Put(new) => Some(new),
             Deed::Get => told.is_none_or(|told| told == value).then_some(value),
@@ -60,10 +60,10 @@ impl Operation {
 /// call follows those that had ended before it was sent, and each answer is right.
 ///
 /// # Panics
-/// When there are more than [`MOST`].
+/// When there are more than [`MAX_OPERATIONS`].
 #[must_use]
 pub fn is_linearizable(operations: &[Operation]) -> bool {
-    assert!(operations.len() <= MOST, "{} operations of one register are too many", operations.len());
+    assert!(operations.len() <= MAX_OPERATIONS, "{} operations of one register are too many", operations.len());
     let mut search = Search { operations, seen: HashSet::new() };
     search.goes_on(0, 0)
 }
@@ -77,7 +77,7 @@ struct Search<'a> {
 impl Search<'_> {
     fn goes_on(&mut self, run: u128, value: i64) -> bool {
         let left = || (0..self.operations.len()).filter(|at| run & (1 << at) == 0).map(|at| (at, self.operations[at]));
-        let Some(first_end) = left().filter_map(|(_, operation)| Some(operation.answer?.0)).min() else {
+        let Some(first_end) = left().filter_map(|(_, operation)| Some(operation.response?.0)).min() else {
             return true;
         };
         let next: Vec<(usize, i64)> = left()
@@ -97,10 +97,10 @@ mod tests {
 
     use super::*;
 
-    /// Returns an operation. Times are in milliseconds after `began`. `answer` has the time and value of the answer.
-    fn operation(began: Instant, deed: Deed, sent: u64, answer: Option<(u64, i64)>) -> Operation {
+    /// Returns an operation. Times are in milliseconds after `began`. `response` has the time and value of the answer.
+    fn operation(began: Instant, deed: Deed, sent: u64, response: Option<(u64, i64)>) -> Operation {
         let at = |ms: u64| began + Duration::from_millis(ms);
-        Operation { deed, sent: at(sent), answer: answer.map(|(ended, answer)| (at(ended), answer)) }
+        Operation { deed, sent: at(sent), response: response.map(|(ended, response)| (at(ended), response)) }
     }
 
     /// A deed, the time when it was sent, and the time and value of its answer.
@@ -109,7 +109,7 @@ mod tests {
     fn check(operations: &[TimedDeed]) -> bool {
         let began = Instant::now();
         let operations: Vec<Operation> =
-            operations.iter().map(|(deed, sent, answer)| operation(began, *deed, *sent, *answer)).collect();
+            operations.iter().map(|(deed, sent, response)| operation(began, *deed, *sent, *response)).collect();
         is_linearizable(&operations)
     }
 

@@ -139,7 +139,7 @@ async fn follow(mut socket: Socket) -> Sightings {
 /// # Panics
 /// When the cluster does not recover.
 pub async fn through_faults(sockets: usize, moves: usize, crashes: usize) -> Vec<Sightings> {
-    let setup = nodes(3).voters(3).set("store.url", "sqlite:{folder}/store.db").set("cluster.lease", "2s");
+    let setup = nodes(3).voters(3).set("store.url", "sqlite:{dir}/store.db").set("cluster.lease_duration", "2s");
     let mut cluster = setup.start(|| wallets::app().add(site())).await;
     let wallets: WalletHandle = cluster.handle("n1");
     let mut followers = tokio::task::JoinSet::new();

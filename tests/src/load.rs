@@ -33,7 +33,7 @@ pub struct Load {
 
 #[derive(Debug, Default)]
 struct Log {
-    answered: Mutex<Vec<String>>,
+    responded: Mutex<Vec<String>>,
     failed: Mutex<Vec<FailedCall>>,
 }
 
@@ -52,7 +52,7 @@ pub struct FailedCall {
 #[derive(Debug)]
 pub struct Report {
     /// The texts of calls that were answered.
-    pub answered: Vec<String>,
+    pub responded: Vec<String>,
     /// The calls that failed.
     pub failed: Vec<FailedCall>,
 }
@@ -102,9 +102,9 @@ impl Load {
                 sleep(PAUSE).await;
                 let text = format!("{name} {number}");
                 match call(Ask { text: text.clone(), ..Ask::default() }).await {
-                    Ok(answer) => {
-                        assert_eq!(answer.get_ref().text, text, "an answer to another call");
-                        log.answered.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+                    Ok(response) => {
+                        assert_eq!(response.get_ref().text, text, "an answer to another call");
+                        log.responded.lock().unwrap_or_else(PoisonError::into_inner).push(text);
                     }
                     Err(status) => {
                         let failed = FailedCall { call: text, at: Instant::now(), status };
@@ -117,16 +117,16 @@ impl Load {
 
     /// Counts the answered calls.
     #[must_use]
-    pub fn answered(&self) -> usize {
-        self.log.answered.lock().unwrap_or_else(PoisonError::into_inner).len()
+    pub fn responded(&self) -> usize {
+        self.log.responded.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     /// Waits until `calls` more calls were answered.
     pub async fn more(&self, calls: usize) {
-        let wanted = self.answered() + calls;
-        until("more calls to be answered", async || match self.answered() {
-            answered if answered >= wanted => Ok(()),
-            answered => Err(format!("{answered} of {wanted} calls were answered")),
+        let wanted = self.responded() + calls;
+        until("more calls to be answered", async || match self.responded() {
+            responded if responded >= wanted => Ok(()),
+            responded => Err(format!("{responded} of {wanted} calls were answered")),
         })
         .await;
     }
@@ -143,7 +143,7 @@ impl Load {
         let take =
             |list: &Mutex<Vec<String>>| std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner));
         let failed = std::mem::take(&mut *self.log.failed.lock().unwrap_or_else(PoisonError::into_inner));
-        Report { answered: take(&self.log.answered), failed }
+        Report { responded: take(&self.log.responded), failed }
     }
 }
 
@@ -152,8 +152,8 @@ impl Report {
     ///
     /// # Panics
     /// When a call has failed. The message has the first errors.
-    pub fn assert_all_answered(&self) {
+    pub fn assert_all_responded(&self) {
         let first: Vec<_> = self.failed.iter().take(5).collect();
-        assert!(first.is_empty(), "{} of {} calls failed: {first:#?}", self.failed.len(), self.answered.len());
+        assert!(first.is_empty(), "{} of {} calls failed: {first:#?}", self.failed.len(), self.responded.len());
     }
 }

@@ -57,8 +57,8 @@ impl Relay for Echo {
         if request.get_ref().deed() == Deed::Hang {
             std::future::pending::<()>().await;
         }
-        let answer = Answer { payload: request.into_inner().payload, number: self.number, ..Answer::default() };
-        Ok(Response::new(answer))
+        let response = Answer { payload: request.into_inner().payload, number: self.number, ..Answer::default() };
+        Ok(Response::new(response))
     }
 }
 

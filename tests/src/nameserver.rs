@@ -117,9 +117,9 @@ async fn serve_udp(socket: UdpSocket, zone: watch::Sender<Zone>) {
     // An error belongs to the previous client, whose port is closed.
     loop {
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
-        let Some((answer, most)) = answer(&zone, &buffer[..length]) else { continue };
+        let Some((answer, max)) = answer(&zone, &buffer[..length]) else { continue };
         let bytes = answer.to_vec().expect("a message");
-        let bytes = if bytes.len() > most { answer.truncate().to_vec().expect("a message") } else { bytes };
+        let bytes = if bytes.len() > max { answer.truncate().to_vec().expect("a message") } else { bytes };
         let _ = socket.send_to(&bytes, client).await;
     }
 }
@@ -150,7 +150,7 @@ async fn serve_client(mut stream: TcpStream, zone: watch::Sender<Zone>) {
 /// Returns an answer, and its longest size over UDP.
 fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize)> {
     let question = Message::from_vec(question).ok()?;
-    let most = question.edns.as_ref().map_or(PLAIN_UDP, |edns| edns.max_payload().into());
+    let max = question.edns.as_ref().map_or(PLAIN_UDP, |edns| edns.max_payload().into());
     let query = question.queries.first()?.clone();
     let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
     answer.metadata.authoritative = true;
@@ -187,5 +187,5 @@ fn answer(zone: &watch::Sender<Zone>, question: &[u8]) -> Option<(Message, usize
         let soa = SOA::new(server.clone(), server, 1, 7200, 1800, 86400, TTL);
         answer.add_authority(Record::from_rdata(zone, TTL, RData::SOA(soa)));
     }
-    Some((answer, most))
+    Some((answer, max))
 }

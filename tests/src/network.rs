@@ -149,7 +149,7 @@ impl Network {
 
     /// Returns nodes that each run in their own network.
     pub fn fleet(&self, program: &str, settings: &[&str]) -> Fleet {
-        let open = ["ingress.plaintext_beyond_loopback=true", "cluster.plaintext_beyond_loopback=true"];
+        let open = ["ingress.allow_plaintext=true", "cluster.allow_plaintext=true"];
         let places = (0..self.nodes).map(|index| (IpAddr::V4(ip(index)), PORTS)).collect();
         let mut fleet = Fleet::at(program, places, &[&open, settings].concat());
         for index in 0..self.nodes {

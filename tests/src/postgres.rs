@@ -25,7 +25,7 @@ pub struct Postgres {
     /// The port on 127.0.0.1.
     pub port: u16,
     server: Option<Daemon>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 /// A process that ends at once when the value is dropped.
@@ -104,9 +104,8 @@ impl Postgres {
     }
 
     fn unborn() -> Self {
-        let server =
-            Self { port: ports::reserve().port(), server: None, folder: tempfile::tempdir().expect("a folder") };
-        server.give_away(server.folder.path());
+        let server = Self { port: ports::reserve().port(), server: None, dir: tempfile::tempdir().expect("a folder") };
+        server.give_away(server.dir.path());
         server
     }
 
@@ -118,7 +117,7 @@ impl Postgres {
 
     fn command(&self, program: &str) -> Option<Command> {
         let mut command = Command::new(find(program)?);
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
         if is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -126,7 +125,7 @@ impl Postgres {
     }
 
     fn spawn(&self, command: &mut Command) -> Daemon {
-        let log = File::options().create(true).append(true).open(self.folder.path().join("log")).expect("a log");
+        let log = File::options().create(true).append(true).open(self.dir.path().join("log")).expect("a log");
         Daemon(command.stdout(Stdio::null()).stderr(log).spawn().expect("the program starts"))
     }
 
@@ -135,8 +134,7 @@ impl Postgres {
     /// # Panics
     /// When the file can't be written.
     pub fn configure(&self, settings: &str) {
-        let mut file =
-            File::options().append(true).open(self.folder.path().join("data/postgresql.conf")).expect("a file");
+        let mut file = File::options().append(true).open(self.dir.path().join("data/postgresql.conf")).expect("a file");
         let own = format!("port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''", self.port);
         writeln!(file, "{own}\n{settings}").expect("room on the disk");
     }
@@ -146,7 +144,7 @@ impl Postgres {
     /// # Panics
     /// When the file can't be written.
     pub fn write(&self, name: &str, content: &[u8]) {
-        let path = self.folder.path().join("data").join(name);
+        let path = self.dir.path().join("data").join(name);
         fs::write(&path, content).expect("room on the disk");
         fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("it is ours");
         self.give_away(&path);
@@ -163,7 +161,7 @@ impl Postgres {
     /// When it does not.
     pub async fn resume(&mut self) {
         self.server = Some(self.spawn(self.command("postgres").expect("it comes with initdb").args(["-D", "data"])));
-        let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+        let log = || fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
         until("PostgreSQL to answer", async || self.as_role("admin", "postgres", "").await.map_err(|it| it + &log()))
             .await;
     }

@@ -391,7 +391,7 @@ impl Fleet {
 
     /// Returns a folder for files of the test, which is deleted with the fleet.
     #[must_use]
-    pub fn folder(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
@@ -424,7 +424,7 @@ impl Fleet {
     ///
     /// # Errors
     /// The admin API's error.
-    pub async fn begin_move(&self, at: usize, module: &str, to: usize) -> Result<Changed, Status> {
+    pub async fn start_move(&self, at: usize, module: &str, to: usize) -> Result<Changed, Status> {
         let node = self.nodes[to].name.clone();
         let request = MoveRequest { module: module.to_owned(), node, ..MoveRequest::default() };
         Ok(self.admin(at).r#move(request).await?.into_inner())

@@ -76,28 +76,28 @@ impl Proxy {
     }
 
     /// Drops what the node sends on the connections that others have opened, until the next cut.
-    pub fn lose_answers(&self) {
+    pub fn drop_responses(&self) {
         self.losing.store(*self.cut.borrow(), Ordering::SeqCst);
     }
 
     /// Holds what the node sends. Returns when `bytes` bytes of one connection wait.
-    pub async fn hold_answers(&self, bytes: usize) {
+    pub async fn hold_responses(&self, bytes: usize) {
         self.held.wait(Pace::Never, bytes).await;
     }
 
     /// Forwards one megabyte a second of what the node sends on each connection. Returns when `bytes` bytes of one
     /// connection wait.
-    pub async fn slow_answers(&self, bytes: usize) {
+    pub async fn slow_responses(&self, bytes: usize) {
         self.held.wait(Pace::Slowly, bytes).await;
     }
 
     /// Delays what the node sends, so that each round trip takes at least `delay`.
-    pub fn delay_answers(&self, delay: Duration) {
+    pub fn delay_responses(&self, delay: Duration) {
         self.held.pace.send_replace(Pace::Delayed(delay));
     }
 
     /// Forwards the waiting data, and all later data at once.
-    pub fn release_answers(&self) {
+    pub fn release_responses(&self) {
         self.held.pace.send_replace(Pace::AtOnce);
     }
 
@@ -156,7 +156,7 @@ async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held
         }
         let now = *pace.borrow_and_update();
         if now != Pace::AtOnce {
-            held.bytes.send_modify(|most| *most = waiting.len().max(*most));
+            held.bytes.send_modify(|max| *max = waiting.len().max(*max));
         }
         match now {
             Pace::AtOnce => {}
@@ -178,7 +178,7 @@ async fn pass_on(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, held
 /// Forwards datagrams. Each sender has a socket of its own towards the node, so that answers reach the right one.
 async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
     let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
-    let mut answers = JoinSet::new();
+    let mut responses = JoinSet::new();
     let mut buffer = vec![0; 64 << 10];
     while let Ok((count, from)) = datagrams.recv_from(&mut buffer).await {
         let socket = match senders.get(&from) {
@@ -187,7 +187,7 @@ async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
                 let Ok(socket) = UdpSocket::bind("127.0.0.1:0").await else { return };
                 let socket = Arc::new(socket);
                 let back = Arc::clone(&datagrams);
-                answers.spawn(give_back(Arc::clone(&socket), back, from));
+                responses.spawn(give_back(Arc::clone(&socket), back, from));
                 senders.insert(from, Arc::clone(&socket));
                 socket
             }
@@ -197,9 +197,9 @@ async fn gossip(datagrams: Arc<UdpSocket>, node: SocketAddr) {
     }
 }
 
-async fn give_back(answers: Arc<UdpSocket>, back: Arc<UdpSocket>, to: SocketAddr) {
+async fn give_back(responses: Arc<UdpSocket>, back: Arc<UdpSocket>, to: SocketAddr) {
     let mut buffer = vec![0; 64 << 10];
-    while let Ok(count) = answers.recv(&mut buffer).await {
+    while let Ok(count) = responses.recv(&mut buffer).await {
         let _ = back.send_to(&buffer[..count], to).await;
     }
 }

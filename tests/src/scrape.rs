@@ -49,9 +49,9 @@ pub async fn get(at: SocketAddr, path: &str, accept: &str) -> std::io::Result<(S
     let asking = async {
         let mut stream = TcpStream::connect(at).await?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: node\r\naccept: {accept}\r\n\r\n").as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        let (head, text) = answer.split_once("\r\n\r\n").ok_or(std::io::ErrorKind::UnexpectedEof)?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        let (head, text) = response.split_once("\r\n\r\n").ok_or(std::io::ErrorKind::UnexpectedEof)?;
         Ok((head.to_owned(), text.to_owned()))
     };
     timeout(Duration::from_secs(10), asking).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))

@@ -248,13 +248,13 @@ impl<T: Keeps> Service<T> {
         write: impl Future<Output = Result<R, Status>> + Send + 'static,
     ) -> Result<R, Status> {
         let turn = Arc::clone(&self.turn);
-        let (done, answer) = sync::oneshot::channel();
+        let (done, response) = sync::oneshot::channel();
         self.context.spawn("write", async move {
             let _turn = turn.lock().await;
             // The caller may be gone.
             let _ = done.send(write.await);
         });
-        answer.await.unwrap_or_else(|_| Err(Status::unavailable("the module has ended")))
+        response.await.unwrap_or_else(|_| Err(Status::unavailable("the module has ended")))
     }
 
     /// Changes a register with a function, and returns the value before.

@@ -134,7 +134,7 @@ impl Reply {
         value.and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// Returns the code of gRPC, or else the status of HTTP, and the node's reason: `8 no-room`.
+    /// Returns the code of gRPC, or else the status of HTTP, and the node's reason: `8 request-buffer-full`.
     #[must_use]
     pub fn verdict(&self) -> String {
         let code = Some(self.field("grpc-status")).filter(|code| !code.is_empty()).unwrap_or(self.status.as_str());

@@ -98,8 +98,8 @@ impl Tally {
                     request.set_timeout(limit);
                     let sent = Instant::now();
                     match client.add(request).await {
-                        Ok(answer) => {
-                            let before = answer.into_inner().value;
+                        Ok(response) => {
+                            let before = response.into_inner().value;
                             counts.acknowledged.fetch_add(1, Relaxed);
                             counts.lost.fetch_add(u64::try_from(sure - before).unwrap_or_default(), Relaxed);
                             let more = before - sure - perhaps;

@@ -1,5 +1,5 @@
 name: setup
-description: Gives a runner what the scripts in .ci need
+description: Install micromamba for the scripts in .ci, and restore the Rust build cache
 runs:
   using: composite
   steps:

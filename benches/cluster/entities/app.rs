@@ -45,7 +45,7 @@ pub(super) const SHARDS: u16 = 256;
 /// Returns the program.
 pub(super) fn app(shards: u16) -> App {
     let score = Module::new("score", async |scores: Entities<Score>| {
-        Ok::<_, BoxError>(ScoreServer::new(scores.memory(4 << 30).serve(Scores)))
+        Ok::<_, BoxError>(ScoreServer::new(scores.memory_limit(4 << 30).serve(Scores)))
     });
     App::new("scores", "1")
         .add(score.public_methods(["Add", "Get"]).sharded(Shards::new(shards)))

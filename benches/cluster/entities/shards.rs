@@ -7,7 +7,7 @@ use futures_util::{
     future::{join, join_all},
     stream,
 };
-use outpost::{AsKey as _, Node, Sources};
+use outpost::{AsKey as _, ConfigSources, Node};
 use outpost_proto::admin::v1::{ClusterModule, DrainRequest, MoveRequest, admin_client::AdminClient};
 use outpost_tests::measure::{Process, connect, drive, median, quantile, runtime};
 use tokio::time::{Instant, sleep};
@@ -29,7 +29,8 @@ use crate::{
 /// Runs node `there`. `setup` is the address of the other node, and the number of shards.
 pub(crate) fn serve(setup: &str) {
     let (seed, shards) = setup.split_once(' ').expect("two words");
-    let sources = Sources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
+    let sources =
+        ConfigSources::on_free_ports().set("node.name", "there").set("cluster.seeds", &format!("[\"{seed}\"]"));
     let app = app(shards.parse().expect("a number"));
     runtime(1).block_on(async { served::announce(app.start(&sources).await.expect("it starts")).await });
 }
@@ -47,8 +48,8 @@ impl Here {
     }
 
     async fn with_shards(balances: bool, shards: u16) -> Self {
-        let sources = Sources::on_free_ports().set("node.name", "here");
-        let sources = if balances { sources } else { sources.set("cluster.max_rebalancing", "0") };
+        let sources = ConfigSources::on_free_ports().set("node.name", "here");
+        let sources = if balances { sources } else { sources.set("cluster.max_rebalance_moves", "0") };
         let node = app(shards).start(&sources).await.expect("it starts");
         let admin = AdminClient::new(connect(node.admin_address().expect("it is on")).await);
         Self { scores: node.handle().expect("it is there"), node, admin, shards }
@@ -69,7 +70,7 @@ impl Here {
         until(&self.admin, "shards at rest", |view| view.modules.iter().all(is_so)).await;
     }
 
-    async fn begin_move(&self, module: &str, node: &str) {
+    async fn start_move(&self, module: &str, node: &str) {
         let request = MoveRequest { module: module.to_owned(), node: node.to_owned(), ..MoveRequest::default() };
         self.admin.clone().r#move(request).await.expect("it may move");
     }
@@ -167,7 +168,7 @@ async fn moves(plan: &Plan, report: &mut Report) {
     let mover = async {
         let mut gaps = Vec::new();
         for (node, there) in [("there", 1), ("here", 0)].into_iter().cycle().take(plan.moves) {
-            here.begin_move("score/0", node).await;
+            here.start_move("score/0", node).await;
             here.until_there(|shards| shards == there).await;
             sleep(Duration::from_millis(50)).await;
             gaps.push(longest.take().as_secs_f64() * 1e3);
@@ -196,7 +197,7 @@ async fn share(plan: &Plan, report: &mut Report) {
         let _there = here.start_there().await;
         here.until_there(|shards| shards >= 127).await;
         let share = began.elapsed();
-        here.begin_move("score", "there").await;
+        here.start_move("score", "there").await;
         here.until_there(|shards| shards == 256).await;
         let began = Instant::now();
         here.drain("there").await;

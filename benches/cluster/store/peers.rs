@@ -52,9 +52,9 @@ fn any_write() -> [String; 3] {
 }
 
 impl Peer {
-    pub(super) fn sqlite(folder: &Path) -> Self {
+    pub(super) fn sqlite(dir: &Path) -> Self {
         Self::Sqlite(["DELETE", "WAL"].map(|journal| {
-            let sql = Connection::open(folder.join(journal)).expect("a file");
+            let sql = Connection::open(dir.join(journal)).expect("a file");
             let schema = schema(Dialect::Sqlite);
             sql.execute_batch(&format!("PRAGMA journal_mode = {journal}; BEGIN; {schema}; COMMIT")).expect("tables");
             Arc::new(Mutex::new(sql))

@@ -1,25 +1,87 @@
-//! Defines the arguments that many verbs have.
+//! Arguments shared by several commands.
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, value_parser};
 
 use crate::address::{Address, node_address};
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
-    /// The admin API (`admin.listen`) of any node of the cluster; else that of the context, or 127.0.0.1:7001.
+    /// Admin API address (`admin.listen`) of any node in the cluster. Defaults to the context's node, or
+    /// 127.0.0.1:7001.
     #[arg(long, env = "OUTPOST_NODE", value_name = "ADDRESS", global = true, value_parser = node_address)]
     pub(crate) node: Option<Address>,
-    /// The context (see `outpost context`), if it is not the current one; `none` is none.
+    /// Context to use instead of the current one, or `none` to use no context (see `outpost context`).
     #[arg(long, env = "OUTPOST_CONTEXT", value_name = "NAME", global = true)]
     pub(crate) context: Option<String>,
-    /// A file with the operator's token, if it is not that of the context. It is not sent in plain text to another machine.
+    /// Read the operator token from this file instead of the context's. The token is never sent to another machine in
+    /// plaintext.
     #[arg(long, env = "OUTPOST_TOKEN_FILE", value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
 }
 
-/// How to print what has two forms.
+/// Arguments of every command that modifies the cluster.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    /// Author to record in the placement history and the cluster log. Defaults to USER@HOST.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) author: Option<String>,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: DataOutput,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// Fail with exit code 5 unless this is the current placement version.
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) check_index: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReasonArgs {
+    /// Reason to record in the placement history and the cluster log.
+    #[arg(long = "reason", value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WaitArgs {
+    /// Wait for the change to complete (default).
+    #[arg(long, overrides_with = "no_wait")]
+    wait: bool,
+    /// Return as soon as the cluster accepts the change.
+    #[arg(long, overrides_with = "wait")]
+    no_wait: bool,
+    /// How long to wait. The change continues after the timeout.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
+    timeout: Duration,
+}
+
+impl WaitArgs {
+    /// Returns the timeout, or `None` for --no-wait. The last of --wait and --no-wait wins, so a script's choice can be
+    /// overridden.
+    pub(crate) fn limit(&self) -> Option<Duration> {
+        (self.wait || !self.no_wait).then_some(self.timeout)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Maximum number of rows in each list.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = value_parser!(u16).range(1..=1000))]
+    pub(crate) limit: u16,
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: DataOutput,
+}
+
+/// The output format of commands that print a table or JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DataOutput {
     #[default]
@@ -27,7 +89,7 @@ pub(crate) enum DataOutput {
     Json,
 }
 
-/// Bounded, because gRPC can't say more on the wire than eight digits.
+/// Parses a duration of up to a year. The limit exists because a gRPC timeout has at most eight digits.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
     let wanted = humantime::parse_duration(text).map_err(|error| format!("{error}; write it like 500ms, 10s or 1m"))?;

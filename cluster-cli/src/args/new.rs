@@ -1,4 +1,4 @@
-//! Defines the arguments of `new`.
+//! Arguments of `outpost new`.
 
 use std::path::PathBuf;
 
@@ -12,13 +12,14 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct NewArgs {
-    /// The folder to create. Its name is that of the program: lower-case letters, digits and hyphens.
+    /// Directory to create. Its name becomes the program name, and may contain lowercase letters, digits and hyphens.
     #[arg(value_name = "NAME", required_unless_present = "options_proto")]
-    pub(crate) folder: Option<PathBuf>,
-    /// The checkout of Outpost whose crates the project uses; else the one that this tool was built from.
-    #[arg(long, value_name = "FOLDER")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Outpost checkout that the project depends on. Defaults to the one this CLI was built from.
+    #[arg(long, value_name = "DIR")]
     pub(crate) checkout: Option<PathBuf>,
-    /// Only prints outpost/v1/options.proto, which compilers of other languages need if a .proto file imports it.
-    #[arg(long, conflicts_with_all = ["folder", "checkout"])]
+    /// Print outpost/v1/options.proto and exit. Protobuf compilers for other languages need it if a .proto file imports
+    /// it.
+    #[arg(long, conflicts_with_all = ["dir", "checkout"])]
     options_proto: bool,
 }

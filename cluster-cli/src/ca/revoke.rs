@@ -1,6 +1,6 @@
 //! The revocation list of an authority: `ca revoke`.
 //!
-//! The list is a file beside the authority, and each node reads a copy of it as `trust.revocations`. Entries stay in
+//! The list is a file beside the authority, and each node reads a copy of it as `trust.crl`. Entries stay in
 //! the list. An entry is a serial number, which all certificates of one key share (see [`Authority::issue`]).
 
 use std::{
@@ -20,7 +20,7 @@ use x509_parser::{pem::Pem, x509::ReasonCode};
 
 use super::{Authority, DAY, bad, uri_of};
 use crate::{
-    args::{common::DataOutput, trust::CaRevokeArgs},
+    args::{ca::CaRevokeArgs, common::DataOutput},
     error::{CliError, authority::BadAuthority},
     files,
     output::Output,
@@ -34,15 +34,15 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
-    pub(super) fn path(folder: &Path) -> PathBuf {
-        folder.join("revocations.pem")
+    pub(super) fn path(dir: &Path) -> PathBuf {
+        dir.join("crl.pem")
     }
 
     /// Reads an authority's revocation list. Rejects a list that the authority has not signed, since its entries would
     /// be signed again.
-    pub(super) fn read(folder: &Path) -> Result<Self, BadAuthority> {
-        let path = Self::path(folder);
-        let authority = Authority::authorities(folder);
+    pub(super) fn read(dir: &Path) -> Result<Self, BadAuthority> {
+        let path = Self::path(dir);
+        let authority = Authority::authorities(dir);
         let list = match fs::read(&path) {
             Ok(list) => list,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -118,7 +118,7 @@ impl Authority {
     /// # Errors
     /// A certificate of another authority, or a file that can't be read or written.
     pub(super) fn revoke(&self, names: &[String], days: u32) -> Result<ListSummary, BadAuthority> {
-        let mut list = Revocations::read(&self.folder)?;
+        let mut list = Revocations::read(&self.dir)?;
         #[expect(clippy::disallowed_methods, reason = "lists are of the wall clock's time")]
         let now = SystemTime::now();
         let mut named = Vec::new();
@@ -135,7 +135,7 @@ impl Authority {
             }
             named.push(Revocation { file, name: uri_of(&certificate), serial, before });
         }
-        let path = Revocations::path(&self.folder);
+        let path = Revocations::path(&self.dir);
         let number = list.number.checked_add(1).ok_or_else(|| BadAuthority::File {
             path: path.clone(),
             problem: "its number is too large to be followed by another".to_owned(),
@@ -157,29 +157,29 @@ impl Authority {
 
     /// Returns the file, text and serial number of a certificate that this authority has signed.
     fn own(&self, name: &str) -> Result<(PathBuf, String, Vec<u8>), BadAuthority> {
-        let here = self.folder.join(format!("{name}.pem"));
+        let here = self.dir.join(format!("{name}.pem"));
         let path = match is_segment(name) && here.exists() {
             true => here,
             false => PathBuf::from(name),
         };
         if !path.exists() {
-            let folder = self.folder.display();
+            let dir = self.dir.display();
             return Err(BadAuthority::Name(format!(
-                "there is no certificate for `{name}` in {folder}, and no file of this name"
+                "there is no certificate for `{name}` in {dir}, and no file of this name"
             )));
         }
         let file = |problem: &str| BadAuthority::File { path: path.clone(), problem: problem.to_owned() };
         let certificate = fs::read_to_string(&path).map_err(bad(&path))?;
-        let authority = Self::authorities(&self.folder);
+        let authority = Self::authorities(&self.dir);
         let authority = fs::read_to_string(&authority).map_err(bad(&authority))?;
         let signed = revocation::has_signed(authority.as_bytes(), certificate.as_bytes());
         if !signed.map_err(|problem| file(&problem))? {
-            let folder = self.folder.display();
-            return Err(file(&format!("the authority in {folder} has not signed it, so it can't revoke it")));
+            let dir = self.dir.display();
+            return Err(file(&format!("the authority in {dir} has not signed it, so it can't revoke it")));
         }
         let serial = serial(&certificate).map_err(|problem| file(&problem))?;
         if serial == self::serial(&authority).map_err(|problem| file(&problem))? {
-            return Err(file("it is the authority itself; take it out of `trust.authorities`, on every node"));
+            return Err(file("it is the authority itself; take it out of `trust.ca`, on every node"));
         }
         Ok((path, certificate, serial))
     }

@@ -1,4 +1,4 @@
-//! `adopt`: lets a module take its database over from another cluster, or the cluster go on with another store.
+//! `module adopt` and `cluster adopt-store`: take over another cluster's database, or switch to another store.
 
 use std::io::{self, Write as _};
 
@@ -9,7 +9,7 @@ use outpost_proto::{
 
 use super::{Operation, ResultText, by};
 use crate::{
-    args::change::AdoptArgs,
+    args::{cluster::AdoptStoreArgs, module::AdoptArgs},
     deliveries::summary::{ModuleBacklog, Summary},
     error::CliError,
     names,
@@ -18,17 +18,11 @@ use crate::{
     wait::{Goal, Wait, goes_on},
 };
 
-pub(crate) async fn run(args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
-    let operation = Operation::open(&args.change.node).await?;
-    match args.module.as_ref().zip(args.from.as_ref()) {
-        Some((module, from)) => adopt_data(operation, module, from, args, out).await,
-        None => adopt_store(operation, args.store.as_deref().unwrap_or_default(), args, out).await,
-    }
-}
-
-async fn adopt_store(mut operation: Operation, id: &str, args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn store(args: &AdoptStoreArgs, out: &mut Output) -> Result<(), CliError> {
+    let mut operation = Operation::open(&args.change.node).await?;
+    let id = args.id.as_str();
     check_pending(&Summary::fetch(&operation.admin).await?, args.leave_pending)?;
-    let request = AdoptStoreRequest { id: id.to_owned(), by: by(&args.change) };
+    let request = AdoptStoreRequest { id: id.to_owned(), author: by(&args.change) };
     let changed = operation.admin.ask("the request to adopt", operation.admin.client().adopt_store(request)).await?;
     operation.catch_up(changed.index).await?;
     let done =
@@ -48,7 +42,7 @@ fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError>
     if !pending.is_empty() {
         let problem = printable(&format!("a switch of stores leaves pending calls behind: {}", pending.join(", ")));
         if !leave_pending {
-            let remedy = "wait until `outpost deliveries` shows none, or pass --leave-pending";
+            let remedy = "wait until `outpost delivery list` shows none, or pass --leave-pending";
             return Err(CliError::Failed(format!("{problem}; {remedy}")));
         }
         let _ = writeln!(io::stderr(), "warning: {problem}");
@@ -68,22 +62,19 @@ fn check_pending(summary: &Summary, leave_pending: bool) -> Result<(), CliError>
     Ok(())
 }
 
-async fn adopt_data(
-    operation: Operation,
-    module: &str,
-    from: &str,
-    args: &AdoptArgs,
-    out: &mut Output,
-) -> Result<(), CliError> {
-    let ClusterModule { name: module, troubles, .. } = names::module(&operation.before, module)?.clone();
-    let advice = format!("`outpost adopt {module} --from {from}`");
+pub(crate) async fn module(args: &AdoptArgs, out: &mut Output) -> Result<(), CliError> {
+    let operation = Operation::open(&args.change.node).await?;
+    let from = args.from.as_str();
+    let ClusterModule { name: module, runtime_problems: troubles, .. } =
+        names::module(&operation.before, &args.module)?.clone();
+    let advice = format!("`outpost module adopt {module} --from {from}`");
     if !troubles.iter().any(|trouble| trouble.contains(&advice)) {
         return Err(CliError::Failed(printable(&format!(
             "no node reports that the database of {module} belongs to cluster {from}; copy the command from `outpost \
              status`. Checkpoints can't be adopted"
         ))));
     }
-    let request = AdoptRequest { module: module.clone(), from: from.to_owned(), by: by(&args.change) };
+    let request = AdoptRequest { module: module.clone(), from: from.to_owned(), author: by(&args.change) };
     let changed = operation.admin.ask("the request to adopt", operation.admin.client().adopt(request)).await?;
     let done = format!("{module} takes the data of cluster {from} as its own");
     let already = format!("{module} may use the data of cluster {from} already");

@@ -1,4 +1,4 @@
-//! Changes of the whole placement document: `plan`, `apply`, `rollback`.
+//! Changes of the whole placement document: `placement plan`, `placement apply`, `placement rollback`.
 
 use std::fs;
 
@@ -12,9 +12,8 @@ use super::{Operation, ResultText, by};
 use crate::{
     admin::Admin,
     args::{
-        change::{ApplyArgs, RollbackArgs},
         common::DataOutput,
-        look::{DocumentArgs, DocumentFormat, PlanArgs},
+        placement::{ApplyArgs, DocumentArgs, DocumentFormat, PlanArgs, RollbackArgs},
     },
     error::{CliError, document::BadDocument},
     output::Output,
@@ -47,8 +46,8 @@ pub(crate) async fn apply(args: &ApplyArgs, out: &mut Output) -> Result<(), CliE
     let request = ApplyRequest {
         document: Some(document),
         check_index: args.check.check_index,
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let changed = operation.admin.ask("the request to apply it", operation.admin.client().apply(request)).await?;
     let limit = args.wait.limit();
@@ -73,8 +72,8 @@ pub(crate) async fn rollback(args: &RollbackArgs, out: &mut Output) -> Result<()
     let request = RollbackRequest {
         version: old.version,
         check_index: args.check.check_index,
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let changed = operation.admin.ask("the request to roll back", operation.admin.client().rollback(request)).await?;
     let wait = settle(&plan, changed);

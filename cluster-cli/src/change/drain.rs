@@ -1,4 +1,4 @@
-//! `drain`: moves all modules away from a node.
+//! `node drain`: moves all modules away from a node.
 
 use outpost_proto::admin::v1::{Changed, Cluster, ClusterModule, DrainRequest, Event};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{FIXED, Operation, by};
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, moving::DrainArgs},
+    args::{common::DataOutput, node::DrainArgs},
     ask::agrees,
     error::CliError,
     names,
@@ -26,8 +26,13 @@ pub(crate) async fn run(args: &DrainArgs, out: &mut Output) -> Result<(), CliErr
     let name = &args.name;
     names::node(&operation.before, name)?;
     let there = hosted(&operation.before, name);
-    let lose_state = args.lose_state || agrees_to_lose(&operation.before, name, &there);
-    let request = DrainRequest { node: name.clone(), by: by(&args.change), why: args.reason.why.clone(), lose_state };
+    let lose_state = args.discard_state || agrees_to_lose(&operation.before, name, &there);
+    let request = DrainRequest {
+        node: name.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
+        discard_state: lose_state,
+    };
     let changed = operation.admin.ask("the request to drain", operation.admin.client().drain(request)).await?;
     operation.catch_up(changed.index).await?;
     let Some(limit) = args.limit() else {
@@ -38,7 +43,9 @@ pub(crate) async fn run(args: &DrainArgs, out: &mut Output) -> Result<(), CliErr
         index: changed.index,
         what: format!("the drain of {name}"),
         opening: (!changed.changed).then(|| format!("{name} is drained already, and what is left is waited for")),
-        goes_on: format!("it goes on: `outpost drain {name}` waits again, and `outpost uncordon {name}` ends it"),
+        goes_on: format!(
+            "it goes on: `outpost node drain {name}` waits again, and `outpost node uncordon {name}` ends it"
+        ),
     };
     match operation.wait(&wait, Instant::now(), limit).await {
         Ok(Outcome::Done { cluster, .. }) => {
@@ -74,7 +81,7 @@ type CutOff = (String, String);
 /// Returns the modules that a node hosts or that are moving away from it.
 fn hosted(cluster: &Cluster, node: &str) -> Vec<String> {
     let has = |module: &&ClusterModule| {
-        let leaves = module.movement.as_ref().is_some_and(|movement| movement.from == node);
+        let leaves = module.active_move.as_ref().is_some_and(|movement| movement.from == node);
         leaves || module.hosts.iter().any(|host| host.node == node)
     };
     cluster.modules.iter().filter(has).map(|module| module.name.clone()).collect()
@@ -100,15 +107,15 @@ async fn print(
 }
 
 fn object(node: &str, changed: Changed, rest: &Remainder, cut: &[CutOff]) -> Value {
-    let one = |left: &RemainingModule| json!({"module": left.module, "standing": left.standing, "why": left.why});
+    let one = |left: &RemainingModule| json!({"module": left.module, "status": left.standing, "reason": left.why});
     let left: Vec<Value> = rest.leaving.iter().map(one).collect();
     let mut value = json!(changed);
     value["node"] = json!(node);
     value["done"] = json!(rest.is_done());
-    value["votes"] = json!(rest.vote.is_some() || rest.votes_on);
-    value["left"] = json!(left);
-    let cut = cut.iter().map(|(module, what)| json!({"module": module, "what": what}));
-    value["cut"] = cut.collect();
+    value["is_voter"] = json!(rest.vote.is_some() || rest.votes_on);
+    value["remaining"] = json!(left);
+    let cut = cut.iter().map(|(module, what)| json!({"module": module, "summary": what}));
+    value["cancelled"] = cut.collect();
     value
 }
 
@@ -143,10 +150,10 @@ mod tests {
             text("node-1", &Remainder::default(), &[]),
             "node-1 is drained: it hosts nothing, and does not vote\n"
         );
-        let begun = Remainder { leaving: vec![left("cart")], vote: Some("it votes".to_owned()), votes_on: false };
-        assert_eq!(text("node-1", &begun, &[]), "node-1 is to give away 1 module and its vote\n");
-        let shown = object("node-1", Changed::default(), &begun, &[]);
-        assert_eq!((&shown["done"], &shown["left"][0]["module"]), (&json!(false), &json!("cart")));
+        let started = Remainder { leaving: vec![left("cart")], vote: Some("it votes".to_owned()), votes_on: false };
+        assert_eq!(text("node-1", &started, &[]), "node-1 is to give away 1 module and its vote\n");
+        let shown = object("node-1", Changed::default(), &started, &[]);
+        assert_eq!((&shown["done"], &shown["remaining"][0]["module"]), (&json!(false), &json!("cart")));
     }
 
     #[test]
@@ -169,6 +176,6 @@ mod tests {
         let shown = text("node-1", &Remainder::default(), &cut);
         assert!(shown.ends_with("does not vote\n  cart: 2 calls were cut off\n"), "{shown}");
         let shown = object("node-1", Changed::default(), &Remainder::default(), &cut);
-        assert_eq!(shown["cut"], json!([{"module": "cart", "what": "2 calls were cut off"}]));
+        assert_eq!(shown["cancelled"], json!([{"module": "cart", "summary": "2 calls were cut off"}]));
     }
 }

@@ -1,10 +1,10 @@
-//! Changes of one node: `cordon`, `uncordon`, `forget`.
+//! Changes of one node: `node cordon`, `node uncordon`, `node remove`.
 
-use outpost_proto::admin::v1::{CordonRequest, ForgetRequest};
+use outpost_proto::admin::v1::{CordonRequest, RemoveNodeRequest};
 
 use super::{Operation, ResultText, by};
 use crate::{
-    args::change::{CordonArgs, ForgetArgs},
+    args::node::{CordonArgs, RemoveArgs},
     error::CliError,
     names,
     output::Output,
@@ -18,7 +18,7 @@ pub(crate) async fn cordon(args: &CordonArgs, cordoned: bool, out: &mut Output) 
     let node = names::node(&operation.before, name)?;
     let modules = count(node.modules.len(), "module");
     let drained = node.drained;
-    let request = CordonRequest { node: name.clone(), cordoned, by: by(&args.change) };
+    let request = CordonRequest { node: name.clone(), cordoned, author: by(&args.change) };
     let changed = operation.admin.ask("the request to cordon", operation.admin.client().cordon(request)).await?;
     let (done, already) = match cordoned {
         true => (
@@ -33,18 +33,18 @@ pub(crate) async fn cordon(args: &CordonArgs, cordoned: bool, out: &mut Output) 
     ResultText { output: args.change.output, done: &done, already: &already }.print(changed, "", out).await
 }
 
-pub(crate) async fn forget(args: &ForgetArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn remove(args: &RemoveArgs, out: &mut Output) -> Result<(), CliError> {
     let operation = Operation::open(&args.change.node).await?;
     let name = &args.name;
     names::node(&operation.before, name)?;
-    let request = ForgetRequest { node: name.clone(), by: by(&args.change) };
-    let changed = operation.admin.ask("the request to forget", operation.admin.client().forget(request)).await?;
+    let request = RemoveNodeRequest { node: name.clone(), author: by(&args.change) };
+    let changed = operation.admin.ask("the request to forget", operation.admin.client().remove_node(request)).await?;
     let wait = Wait {
         goal: Goal::Forgotten { node: name.clone() },
         index: changed.index,
         what: format!("that {name} is forgotten"),
         opening: None,
-        goes_on: goes_on("outpost nodes"),
+        goes_on: goes_on("outpost node list"),
     };
     let done = format!("{name} is forgotten");
     let already = format!("{name} is forgotten already");

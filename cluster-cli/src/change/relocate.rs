@@ -12,7 +12,7 @@
 
 mod report;
 
-use outpost_proto::admin::v1::{AbortMoveRequest, Changed, ClusterModule, ModuleHost, MoveRequest, Movement};
+use outpost_proto::admin::v1::{AbortMoveRequest, Changed, ClusterModule, ModuleHost, MoveRequest, MoveStatus};
 use outpost_proto::external::TARGET;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &MoveArgs, out: &mut Output) -> Result<(), CliErro
             let name = &module.name;
             let stays = if module.kind == TARGET { TARGET.to_owned() } else { host_names(&module) };
             Err(CliError::Failed(format!(
-                "the move of {name} to {} is a change of the placement; `outpost move {name} --to {stays}` or `outpost rollback` \
+                "the move of {name} to {} is a change of the placement; `outpost move {name} --to {stays}` or `outpost placement rollback` \
                  gives it up",
                 module.moving_to
             )))
@@ -74,7 +74,7 @@ async fn begin(
         names::node(&operation.before, to)?;
     }
     let stays = host_names(&before);
-    let lose_state = args.lose_state
+    let lose_state = args.discard_state
         || (before.state_class == FIXED
             && stays != to
             && agrees(&format!(
@@ -86,10 +86,10 @@ async fn begin(
         module: before.name.clone(),
         node: to.to_owned(),
         check_index: args.check_index,
-        lose_state,
+        discard_state: lose_state,
         address: args.address.clone().unwrap_or_default(),
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let asked = operation.admin.ask("the request to move", operation.admin.client().r#move(request)).await;
     let changed = asked.map_err(|error| with_remedy(error, &before))?;
@@ -105,14 +105,14 @@ async fn begin(
     }
     if changed.changed {
         let opening = format!("begun, as move {}", changed.index);
-        let course = Course::new(&before, &host_names(&before), to, changed).begun_at(began);
+        let course = Course::new(&before, &host_names(&before), to, changed).started_at(began);
         return follow(args, operation, course, opening, out).await;
     }
     // The module is already at the target, or moving there. Another operator may have begun that move after the first
     // view.
     operation.catch_up(changed.index).await?;
     let now = names::module(&operation.before, &args.module)?.clone();
-    match &now.movement {
+    match &now.active_move {
         Some(movement) if movement.to == to => follow_movement(args, operation, &now, movement, changed, out).await,
         _ if now.hosts.iter().any(|host| host.node == to) => {
             let course = Course::new(&now, "", to, changed);
@@ -148,7 +148,7 @@ async fn follow_external(
         goal: Goal::Switched { module: module.clone() },
         index: changed.index,
         opening: None,
-        goes_on: format!("it goes on: `outpost why {module}` tells what it waits for"),
+        goes_on: format!("it goes on: `outpost module describe {module}` tells what it waits for"),
     };
     let cluster = match operation.wait(&wait, began, limit).await? {
         Outcome::Done { cluster, .. } => cluster,
@@ -160,7 +160,7 @@ async fn follow_external(
     }
     let hosts = host_names(now);
     if now.kind == "exclusive" && hosts != to {
-        let why = format!("{to} did not take it, and it is on {hosts} now; `outpost events` tells why");
+        let why = format!("{to} did not take it, and it is on {hosts} now; `outpost cluster log` tells why");
         return course.has_failed(output, "failed", &why, out).await;
     }
     let course = Course::new(before, &host_names(before), &hosts, changed);
@@ -185,7 +185,7 @@ async fn follow_shards(
     let limit = args.wait.limit();
     let done = format!("all shards of {module} {} {to}", if limit.is_some() { "are on" } else { "go to" });
     let what = format!("the move of {module} to {to}");
-    let goes_on = "the move continues; see `outpost modules --moving`".to_owned();
+    let goes_on = "the move continues; see `outpost module list --moving`".to_owned();
     let wait =
         Wait { what, goal: Goal::Gathered { module, to: to.to_owned() }, index: changed.index, opening: None, goes_on };
     operation
@@ -213,9 +213,9 @@ async fn follow_replicas(
 
 /// Names the move in progress if that may be the reason for the error.
 fn with_remedy(error: CliError, module: &ClusterModule) -> CliError {
-    match (&error, &module.movement) {
-        (CliError::Answered(answer), Some(movement)) => CliError::Failed(format!(
-            "{answer}\n  move {}\n  `outpost move {module} --wait` follows it, and `outpost move {module} --abort` gives \
+    match (&error, &module.active_move) {
+        (CliError::Server(response), Some(movement)) => CliError::Failed(format!(
+            "{response}\n  move {}\n  `outpost move {module} --wait` follows it, and `outpost move {module} --abort` gives \
              it up",
             moves::line(movement, module.epoch),
             module = module.name
@@ -234,7 +234,7 @@ async fn attach(
     let name = &module.name;
     let placement = operation.before.placement;
     let found = |id| Changed { index: id, placement, changed: false };
-    match (&module.movement, args.id) {
+    match (&module.active_move, args.id) {
         (Some(movement), wanted) if wanted.is_none_or(|id| id == movement.id) => {
             follow_movement(args, operation, &module, movement, found(movement.id), out).await
         }
@@ -244,16 +244,16 @@ async fn attach(
         ))),
         (None, Some(id)) => {
             let events = operation.admin.events_of(Some(name), id).await?;
-            let begun = events.iter().find(|event| event.index == id && event.kind == "move-begun");
-            let Some(begun) = begun else {
+            let started = events.iter().find(|event| event.index == id && event.kind == "move-started");
+            let Some(started) = started else {
                 return Err(CliError::Failed(format!(
                     "no move {id} of {name} is under way, and no event is kept that tells of one; {name} is on {}, and \
-                     `outpost modules --moving` lists what is under way",
+                     `outpost module list --moving` lists what is under way",
                     host_names(&module)
                 )));
             };
-            let course = Course::new(&module, "", &begun.node, found(id));
-            follow(args, operation, course, format!("move {id}: {}", begun.text), out).await
+            let course = Course::new(&module, "", &started.node, found(id));
+            follow(args, operation, course, format!("move {id}: {}", started.text), out).await
         }
         (None, None) | (Some(_), None) => Err(CliError::Failed(format!(
             "no move of {name} is under way: it is on {} (epoch {}); begin one with `outpost move {name} --to NODE`",
@@ -267,14 +267,14 @@ async fn follow_movement(
     args: &MoveArgs,
     operation: Operation,
     module: &ClusterModule,
-    movement: &Movement,
+    movement: &MoveStatus,
     changed: Changed,
     out: &mut Output,
 ) -> Result<(), CliError> {
     let changed = Changed { index: movement.id, ..changed };
     let course = Course::new(module, &movement.from, &movement.to, changed);
-    let since = if movement.begun_ms == 0 { String::new() } else { format!(" since {}", time(movement.begun_ms)) };
-    let by = if movement.by.is_empty() { String::new() } else { format!(" (by {})", movement.by) };
+    let since = if movement.started_ms == 0 { String::new() } else { format!(" since {}", time(movement.started_ms)) };
+    let by = if movement.author.is_empty() { String::new() } else { format!(" (by {})", movement.author) };
     follow(args, operation, course, format!("move {} is under way{since}{by}", movement.id), out).await
 }
 
@@ -338,8 +338,8 @@ async fn abort(
     out: &mut Output,
 ) -> Result<(), CliError> {
     let name = &module.name;
-    let wanted = |movement: &&Movement| args.id.is_none_or(|id| id == movement.id);
-    if let Some(movement) = module.movement.as_ref().filter(wanted)
+    let wanted = |movement: &&MoveStatus| args.id.is_none_or(|id| id == movement.id);
+    if let Some(movement) = module.active_move.as_ref().filter(wanted)
         && movement.phase == "activating"
     {
         return Err(CliError::Failed(format!(
@@ -351,14 +351,14 @@ async fn abort(
     let request = AbortMoveRequest {
         module: name.clone(),
         move_id: args.id.unwrap_or_default(),
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let mut client = operation.admin.client();
     let asked = operation.admin.ask("the request to give the move up", client.abort_move(request)).await;
     let changed = asked.map_err(|error| match error {
-        CliError::Answered(answer) => CliError::Failed(format!(
-            "{answer}\n  `outpost modules --moving` lists what is under way; nothing was given up"
+        CliError::Server(response) => CliError::Failed(format!(
+            "{response}\n  `outpost module list --moving` lists what is under way; nothing was given up"
         )),
         other => other,
     })?;

@@ -1,10 +1,10 @@
-//! Changes of one rule of the placement: `scale`, `pin`, `unpin`.
+//! Changes of one rule of the placement: `module scale`, `module pin`, `module unpin`.
 
 use outpost_proto::admin::v1::{PinRequest, ScaleRequest, UnpinRequest};
 
 use super::{Operation, ResultText, by};
 use crate::{
-    args::change::{PinArgs, ScaleArgs, UnpinArgs},
+    args::module::{PinArgs, ScaleArgs, UnpinArgs},
     error::CliError,
     names,
     output::Output,
@@ -18,8 +18,8 @@ pub(crate) async fn scale(args: &ScaleArgs, out: &mut Output) -> Result<(), CliE
         module: args.module.clone(),
         replicas: args.count.0,
         check_index: args.check.check_index,
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let changed = operation.admin.ask("the request to scale", operation.admin.client().scale(request)).await?;
     let nodes = match args.count.0 {
@@ -29,9 +29,9 @@ pub(crate) async fn scale(args: &ScaleArgs, out: &mut Output) -> Result<(), CliE
     };
     let done = format!("{} runs on {nodes}", args.module);
     let already = format!("{} runs on {nodes} already", args.module);
-    let begun = format!("{} will run on {nodes}", args.module);
+    let started = format!("{} will run on {nodes}", args.module);
     let limit = args.wait.limit();
-    let done = if limit.is_some() { done } else { begun };
+    let done = if limit.is_some() { done } else { started };
     let wait = wait_for(&args.module, Hosts::Count(args.count.0), changed.index);
     let printed = ResultText { output: args.change.output, done: &done, already: &already };
     operation.finish(changed, &wait, limit, printed, out).await
@@ -47,7 +47,7 @@ pub(crate) async fn pin(args: &PinArgs, out: &mut Output) -> Result<(), CliError
         reason: args.reason.clone(),
         ttl_seconds: args.ttl.map_or(0, |ttl| ttl.as_secs()),
         check_index: args.check.check_index,
-        by: by(&args.change),
+        author: by(&args.change),
     };
     let changed = operation.admin.ask("the request to pin", operation.admin.client().pin(request)).await?;
     let until = args.ttl.map(|ttl| format!(" for {}", humantime::format_duration(ttl))).unwrap_or_default();
@@ -64,8 +64,8 @@ pub(crate) async fn unpin(args: &UnpinArgs, out: &mut Output) -> Result<(), CliE
     let request = UnpinRequest {
         module: args.module.clone(),
         check_index: args.check.check_index,
-        by: by(&args.change),
-        why: args.reason.why.clone(),
+        author: by(&args.change),
+        reason: args.reason.text.clone(),
     };
     let changed = operation.admin.ask("the request to unpin", operation.admin.client().unpin(request)).await?;
     let done = format!("{} is not pinned any more; the cluster may move it again", args.module);
@@ -79,6 +79,6 @@ pub(super) fn wait_for(module: &str, hosts: Hosts, index: u64) -> Wait {
         index,
         what: format!("the new placement of {module}"),
         opening: None,
-        goes_on: goes_on(&format!("outpost why {module}")),
+        goes_on: goes_on(&format!("outpost module describe {module}")),
     }
 }

@@ -1,4 +1,4 @@
-//! `split`: splits a module or a shard.
+//! `module split`: splits a module or a shard.
 
 use outpost_proto::{admin::v1::SplitRequest, shard::abbreviate};
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use super::by;
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, shards::SplitArgs},
+    args::{common::DataOutput, module::SplitArgs},
     error::CliError,
     names,
     output::Output,
@@ -15,11 +15,11 @@ use crate::{
 pub(crate) async fn run(args: &SplitArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
-    let request = SplitRequest { module, into: args.into.unwrap_or_default(), by: by(&args.change) };
+    let request = SplitRequest { module, into: args.into.unwrap_or_default(), author: by(&args.change) };
     let split =
         admin.ask("the request to split", admin.client().split(request)).await.map_err(|error| match error {
             CliError::TimedOut { what, limit, .. } => {
-                CliError::TimedOut { what, limit, remedy: "the split continues; see `outpost modules --moving`" }
+                CliError::TimedOut { what, limit, remedy: "the split continues; see `outpost module list --moving`" }
             }
             other => other,
         })?;

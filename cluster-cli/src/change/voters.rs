@@ -1,4 +1,4 @@
-//! `voters`: shows the voters, or changes their number.
+//! `cluster voters`: shows the voters, or changes their number.
 
 use outpost_proto::admin::v1::{Cluster, SetVotersRequest};
 use serde_json::json;
@@ -8,8 +8,8 @@ use super::{Operation, asker};
 use crate::{
     admin::Admin,
     args::{
+        cluster::{VotersArgs, VotersCommand},
         common::DataOutput,
-        look::{VotersArgs, VotersVerb},
     },
     error::CliError,
     output::Output,
@@ -18,11 +18,11 @@ use crate::{
 };
 
 pub(crate) async fn run(args: &VotersArgs, out: &mut Output) -> Result<(), CliError> {
-    let cluster = match &args.verb {
+    let cluster = match &args.command {
         None => Admin::connect(&args.node).await?.cluster().await?,
-        Some(VotersVerb::Set { count, by, wait }) => {
+        Some(VotersCommand::Set { count, author, wait }) => {
             let operation = Operation::open(&args.node).await?;
-            let request = SetVotersRequest { count: count.0, by: asker(by.as_deref()) };
+            let request = SetVotersRequest { count: count.0, author: asker(author.as_deref()) };
             let mut client = operation.admin.client();
             let asked = client.set_voters(request);
             let changed = operation.admin.ask("the request to set the voters", asked).await?;
@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &VotersArgs, out: &mut Output) -> Result<(), CliEr
                 index: changed.index,
                 what: "the change of voters".to_owned(),
                 opening: None,
-                goes_on: goes_on("outpost voters"),
+                goes_on: goes_on("outpost cluster voters"),
             };
             match operation.wait(&wait, Instant::now(), limit).await? {
                 Outcome::Done { cluster, .. } => *cluster,
@@ -41,14 +41,14 @@ pub(crate) async fn run(args: &VotersArgs, out: &mut Output) -> Result<(), CliEr
         }
     };
     match args.output {
-        DataOutput::Json => out.print_json(&json!({"set": cluster.voters_set, "voters": cluster.voters})).await,
+        DataOutput::Json => out.print_json(&json!({"desired": cluster.desired_voters, "voters": cluster.voters})).await,
         DataOutput::Table => out.print(&text(&cluster)).await,
     }
 }
 
 fn text(cluster: &Cluster) -> String {
     let rows = cluster.voters.iter().map(|voter| [voter.node.clone(), voter.state.clone(), voter.raft_id.to_string()]);
-    let set = match cluster.voters_set {
+    let set = match cluster.desired_voters {
         0 => "how many vote is left to the cluster".to_owned(),
         set => format!("set to {}", count(usize::try_from(set).unwrap_or(usize::MAX), "voter")),
     };
@@ -80,7 +80,7 @@ mod tests {
         let shown = text(&one);
         assert!(shown.contains(" node-1  leader  1\n"), "{shown}");
         assert!(shown.contains("left to the cluster\nnote: one voter: "), "{shown}");
-        let three = Cluster { voters: vec![voter("a", "leader"); 3], voters_set: 3, ..Cluster::default() };
+        let three = Cluster { voters: vec![voter("a", "leader"); 3], desired_voters: 3, ..Cluster::default() };
         assert!(text(&three).ends_with("\nset to 3 voters\n"));
     }
 }

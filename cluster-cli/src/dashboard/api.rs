@@ -58,7 +58,7 @@ impl Api {
     }
 
     /// Begins a move, unless the module has changed since the plan that had `check_index`.
-    pub(super) async fn begin_move(
+    pub(super) async fn start_move(
         &self,
         module: &str,
         node: &str,
@@ -67,8 +67,15 @@ impl Api {
         let module = module.to_owned();
         let node = node.to_owned();
         let why = "asked for in the dashboard".to_owned();
-        let request =
-            MoveRequest { address: String::new(), module, node, check_index, lose_state: false, by: asker(None), why };
+        let request = MoveRequest {
+            address: String::new(),
+            module,
+            node,
+            check_index,
+            discard_state: false,
+            author: asker(None),
+            reason: why,
+        };
         self.admin.ask("the request to move", self.admin.client().r#move(request)).await
     }
 

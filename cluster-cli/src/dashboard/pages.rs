@@ -38,12 +38,12 @@ fn hosts(module: &ClusterModule) -> Value {
 }
 
 fn problems(module: &ClusterModule) -> Vec<&String> {
-    module.problems.iter().chain(&module.troubles).collect()
+    module.problems.iter().chain(&module.runtime_problems).collect()
 }
 
 /// Describes the state that a module has lost within a day. That is history, and not a problem.
 fn loss(module: &ClusterModule) -> Option<String> {
-    let lost = module.lost.as_ref()?;
+    let lost = module.state_loss.as_ref()?;
     Some(format!("{}: {} ({})", module.name, lost.text, time(lost.at_ms)))
 }
 
@@ -64,7 +64,7 @@ pub(super) fn cluster(snapshot @ Snapshot { cluster, rates, .. }: &Snapshot) -> 
         "head": snapshot.head(),
         "problems": cluster.problems,
         "notes": cluster.notes.iter().cloned().chain(cluster.modules.iter().filter_map(loss)).collect::<Value>(),
-        "slowest": slowest.map(|(name, profile)| json!({"name": name, "why": explain(name, profile, rates)})),
+        "slowest": slowest.map(|(name, profile)| json!({"name": name, "explanation": explain(name, profile, rates)})),
         "nodes": nodes.collect::<Value>(),
         "modules": modules.collect::<Value>(),
     })
@@ -86,8 +86,8 @@ pub(super) fn module(snapshot @ Snapshot { rates, .. }: &Snapshot, explained: &E
     json!({
         "head": snapshot.head(),
         "module": {"name": name, "kind": module.kind, "state": module.state, "class": module.state_class, "epoch": module.epoch,
-            "hosts": hosts(module), "problems": problems(module), "loss": loss(module), "movement": module.movement},
-        "why": profile.as_ref().map(|profile| explain(name, profile, rates)),
+            "hosts": hosts(module), "problems": problems(module), "loss": loss(module), "active_move": module.active_move},
+        "explanation": profile.as_ref().map(|profile| explain(name, profile, rates)),
         "profile": profile,
         "calls": calls.collect::<Value>(),
         "rules": explained.rules,
@@ -103,11 +103,11 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
     let from: Vec<&String> = module.hosts.iter().map(|host| &host.node).filter(|host| *host != node).collect();
     let refusal = match (&module.pin, explained.nodes.iter().find(|it| it.node == node && !it.eligible)) {
         (Some(pin), _) => {
-            Some(format!("{name} is pinned to {} ({}). Use `outpost unpin {name}` first.", pin.node, pin.reason))
+            Some(format!("{name} is pinned to {} ({}). Use `outpost module unpin {name}` first.", pin.node, pin.reason))
         }
         (_, Some(verdict)) => Some(format!("{node} can't host {name}: {}", verdict.reason)),
         _ if module.state_class == "fixed" => {
-            Some(format!("The state of {name} would be lost. Use `outpost move --lose-state`."))
+            Some(format!("The state of {name} would be lost. Use `outpost move --discard-state`."))
         }
         _ => None,
     };
@@ -126,14 +126,14 @@ pub(super) fn plan(explained: &ExplainResponse, node: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::Loss;
+    use outpost_proto::admin::v1::StateLoss;
 
     use super::*;
 
     #[test]
     fn lost_state_is_a_note_and_not_a_problem() {
-        let lost = Loss { at_ms: 1_700_000_000_000, text: "its memory is lost".to_owned() };
-        let module = ClusterModule { name: "presence".to_owned(), lost: Some(lost), ..ClusterModule::default() };
+        let lost = StateLoss { at_ms: 1_700_000_000_000, text: "its memory is lost".to_owned() };
+        let module = ClusterModule { name: "presence".to_owned(), state_loss: Some(lost), ..ClusterModule::default() };
         let snapshot =
             Snapshot { cluster: Cluster { modules: vec![module], ..Cluster::default() }, ..Snapshot::default() };
         let page = cluster(&snapshot);

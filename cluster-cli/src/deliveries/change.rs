@@ -10,7 +10,7 @@ use crate::{
     admin::Admin,
     args::{
         common::DataOutput,
-        deliveries::{RunArgs, SelectionArgs},
+        delivery::{RunArgs, SelectionArgs},
     },
     change::asker,
     error::CliError,
@@ -28,8 +28,8 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
             module: module.clone(),
             filter: Some(selection.filter.clone()),
             action: action.into(),
-            by: asker(args.change.by.as_deref()),
-            why: args.why.clone(),
+            author: asker(args.change.author.as_deref()),
+            reason: args.reason.clone(),
         };
         let response = admin.ask("the request to change deliveries", admin.client().change_deliveries(request)).await?;
         changed.count += response.count;
@@ -55,23 +55,23 @@ pub(super) async fn apply(args: &SelectionArgs, action: Action, out: &mut Output
     let module = &args.module;
     Err(CliError::Failed(if action == Action::DiscardPending {
         format!(
-            "no delivery of {module} matches; see `outpost deliveries`, and write a service that the program no longer \
+            "no delivery of {module} matches; see `outpost delivery list`, and write a service that the program no longer \
              has with its package"
         )
     } else {
-        format!("no dead letter of {module} matches; see `outpost deliveries {module} --dead`")
+        format!("no dead letter of {module} matches; see `outpost delivery list {module} --dead-letters`")
     }))
 }
 
 pub(super) async fn run_job(args: &RunArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.change.node).await?;
     let module = names::module(&admin.cluster().await?, &args.module)?.name.clone();
-    let request = RunJobRequest { module, name: args.job.clone(), by: asker(args.change.by.as_deref()) };
+    let request = RunJobRequest { module, name: args.job.clone(), author: asker(args.change.author.as_deref()) };
     let changed = admin.ask("the request to run the job", admin.client().run_job(request)).await?;
     match args.change.output {
         DataOutput::Json => out.print_json(&json!(changed)).await,
         DataOutput::Table => {
-            out.print(&format!("job `{}` will run now; `outpost events -f` shows how it ends", args.job)).await
+            out.print(&format!("job `{}` will run now; `outpost cluster log -f` shows how it ends", args.job)).await
         }
     }
 }

@@ -11,13 +11,13 @@ use serde_json::json;
 use super::{Selection, require_complete};
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, deliveries::DeliveriesArgs},
+    args::{common::DataOutput, delivery::DeliveryListArgs},
     error::CliError,
     output::Output,
     text::{dash, table, time},
 };
 
-pub(super) async fn run(module: &str, args: &DeliveriesArgs, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(module: &str, args: &DeliveryListArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.list.node).await?;
     let selection = Selection::resolve(&admin, &admin.cluster().await?, module, &args.filter).await?;
     let mut listed = DeliveriesResponse::default();
@@ -25,7 +25,7 @@ pub(super) async fn run(module: &str, args: &DeliveriesArgs, out: &mut Output) -
         let request = DeliveriesRequest {
             module,
             filter: Some(selection.filter.clone()),
-            only_dead_letters: args.dead,
+            only_dead_letters: args.dead_letters,
             limit: args.list.limit.into(),
         };
         let response = admin.ask("the request for deliveries", admin.client().deliveries(request)).await?;
@@ -37,7 +37,7 @@ pub(super) async fn run(module: &str, args: &DeliveriesArgs, out: &mut Output) -
     listed.deliveries.truncate(args.list.limit.into());
     match args.list.output {
         DataOutput::Json => out.print_json(&json!(listed)).await?,
-        DataOutput::Table => out.print_told(&text(module, &listed, args.dead)).await?,
+        DataOutput::Table => out.print_told(&text(module, &listed, args.dead_letters)).await?,
     }
     require_complete("the list may be incomplete", &listed.problems)
 }
@@ -46,7 +46,7 @@ fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> S
     if listed.total == 0 {
         let what = if only_dead_letters { "dead letter" } else { "reminder, job or failed call" };
         let hint =
-            "`outpost deliveries` counts all calls by their sender, including those that have not reached a method";
+            "`outpost delivery list` counts all calls by their sender, including those that have not reached a method";
         return format!("found no {what} that {module} has sent; {hint}\n");
     }
     let heads = ["DUE", "KIND", "KEY", "NAME", "METHOD", "EVERY", "ATTEMPTS", "ERROR"];
@@ -56,7 +56,7 @@ fn text(module: &str, listed: &DeliveriesResponse, only_dead_letters: bool) -> S
         text += &format!("and {more} more; see --limit and --key\n");
     }
     if listed.deliveries.iter().any(|delivery| delivery.is_dead_letter) {
-        text += &format!("a dead letter waits for `outpost deliveries retry {module}` or `discard`\n");
+        text += &format!("a dead letter waits for `outpost delivery retry {module}` or `discard`\n");
     }
     text
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::require_complete;
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, shards::ListArgs},
+    args::common::{DataOutput, ListArgs},
     error::CliError,
     output::Output,
     text::{dash, table},
@@ -92,7 +92,7 @@ impl Summary {
         let mut text = table(heads, self.backlogs.iter().map(ModuleBacklog::row));
         let rows = self.backlogs.iter().filter(|row| row.backlog.dead_letters > 0);
         for module in rows.map(|row| &row.module).collect::<BTreeSet<_>>() {
-            text += &format!("there are dead letters; see `outpost deliveries {module} --dead`\n");
+            text += &format!("there are dead letters; see `outpost delivery list {module} --dead-letters`\n");
         }
         if !self.subscribers.is_empty() {
             text.push('\n');
@@ -126,7 +126,7 @@ impl Subscription {
 fn subscriptions(program: DescribeResponse) -> Vec<Subscription> {
     let mut all = Vec::new();
     for module in program.modules {
-        let from = if module.courier.is_empty() { module.name } else { module.courier };
+        let from = if module.dispatcher.is_empty() { module.name } else { module.dispatcher };
         for subscriber in module.subscribers {
             all.push(Subscription {
                 event: subscriber.event,

@@ -15,8 +15,8 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 use super::{
-    folder,
     project::{self, Project},
+    work_dir,
 };
 use crate::error::dev::BadDev;
 
@@ -69,7 +69,7 @@ pub(super) struct Builder {
 impl Build {
     pub(super) fn path(&self) -> PathBuf {
         match &self.copy {
-            Some(folder) => folder.path().join(self.origin.file_name().unwrap_or_default()),
+            Some(dir) => dir.path().join(self.origin.file_name().unwrap_or_default()),
             None => self.origin.clone(),
         }
     }
@@ -122,7 +122,7 @@ impl Builder {
             return Ok(BuildEvent::Unchanged);
         }
         let failed = |error| BadDev::Copy { path: origin.clone(), error };
-        let copy = TempDir::with_prefix_in(folder::BUILD, copies).map_err(failed)?;
+        let copy = TempDir::with_prefix_in(work_dir::BUILD, copies).map_err(failed)?;
         let build = Build { origin: origin.clone(), copy: Some(copy) };
         fs::copy(&origin, build.path()).map_err(failed)?;
         self.built = built;

@@ -64,7 +64,7 @@ impl Flags<'_> {
             set(format!("cluster.name={}", quoted(&cluster(self.settings))));
             set(format!("trust.certificate={}", quoted(&format!("{trust}/{name}.pem"))));
             set(format!("trust.key={}", quoted(&format!("{trust}/{name}.key"))));
-            set(format!("trust.authorities={}", quoted(&format!("{trust}/ca.pem"))));
+            set(format!("trust.ca={}", quoted(&format!("{trust}/ca.pem"))));
             set(format!("trust.gossip_keys={}", quoted(&format!("{trust}/gossip.keys"))));
         }
         for Setting(setting) in self.settings {
@@ -135,9 +135,7 @@ mod tests {
             Flags { node: 0, ports: &ports, dir: "/d", begin_with: 1, trust, settings }.arguments()
         };
         let plain = arguments(&[]);
-        for setting in
-            ["cluster.name=\"dev\"", "trust.certificate=\"/t/node-1.pem\"", "trust.authorities=\"/t/ca.pem\""]
-        {
+        for setting in ["cluster.name=\"dev\"", "trust.certificate=\"/t/node-1.pem\"", "trust.ca=\"/t/ca.pem\""] {
             assert!(plain.contains(&setting.to_owned()), "{setting} in {plain:?}");
         }
         assert_eq!(cluster(&[Setting("cluster.name=shop".to_owned())]), "shop");

@@ -178,7 +178,7 @@ impl Fleet {
         if self.nodes.iter().all(|node| node.phase.is_down()) {
             match self.ending {
                 Some(code) => actions.push(Action::End(code)),
-                None if !self.can_type && !self.is_watching => actions.push(Action::End(exit::ANSWERED)),
+                None if !self.can_type && !self.is_watching => actions.push(Action::End(exit::FAILURE)),
                 None => {}
             }
         }
@@ -543,7 +543,7 @@ mod tests {
     fn dev_ends_when_all_nodes_are_down_and_stdin_is_closed() {
         let mut fleet = serving(1, false);
         assert_eq!(without_words(fleet.on_event(exited(0))), []);
-        assert_eq!(fleet.on_event(Event::StdinClosed), [Action::End(exit::ANSWERED)]);
+        assert_eq!(fleet.on_event(Event::StdinClosed), [Action::End(exit::FAILURE)]);
         let mut fleet = serving(1, false);
         fleet.on_event(Event::StdinClosed);
         assert_eq!(without_words(fleet.on_event(Event::Typed(Command::Quit))).len(), 2);

@@ -19,9 +19,9 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// The time that a node has to tell its view. A frozen one must not hold the others up.
 const VIEW_LIMIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
-const NO_ANSWER: &str = "it does not answer";
+const NO_RESPONSE: &str = "it does not answer";
 /// The most bytes of an answer.
-const MAX_ANSWER: u64 = 16 << 10;
+const MAX_RESPONSE: u64 = 16 << 10;
 
 /// The question whether a node is ready.
 pub(super) struct Probe {
@@ -37,7 +37,7 @@ pub(super) struct Probe {
 impl Probe {
     /// Waits until the node is ready, and returns the modules that can't start. The error is the last reason against it.
     pub(super) async fn ready(self) -> Result<Vec<FailedStart>, String> {
-        let mut why = NO_ANSWER.to_owned();
+        let mut why = NO_RESPONSE.to_owned();
         let asking = async {
             loop {
                 match self.look().await {
@@ -51,14 +51,14 @@ impl Probe {
     }
 
     async fn look(&self) -> Result<Vec<FailedStart>, String> {
-        let answer = ask(self.health).await.unwrap_or_default();
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or(NO_ANSWER)?;
+        let response = ask(self.health).await.unwrap_or_default();
+        let (head, body) = response.split_once("\r\n\r\n").ok_or(NO_RESPONSE)?;
         if head.split(' ').nth(1) != Some("200") {
             return Err(body.trim().to_owned());
         }
         let views = views(&self.nodes).await;
-        if let Some(doubt) = doubt(self.node, &views) {
-            return Err(doubt);
+        if let Some(readiness_problem) = readiness_problem(self.node, &views) {
+            return Err(readiness_problem);
         }
         let tree = async { Admin::at(self.nodes[self.node].clone()).await?.tree().await };
         let failures = failed_starts(&tree.await.map_err(|error| error.to_string())?, &self.same_build);
@@ -100,7 +100,7 @@ async fn views(nodes: &[Target]) -> Vec<Option<Cluster>> {
 }
 
 /// Returns the reason why a node is no full member yet. Gossip needs some heartbeats until it counts a new process as alive.
-fn doubt(node: usize, views: &[Option<Cluster>]) -> Option<String> {
+fn readiness_problem(node: usize, views: &[Option<Cluster>]) -> Option<String> {
     let running = || views.iter().enumerate().filter_map(|(index, view)| Some((index, view.as_ref()?)));
     for (observer, view) in running() {
         for (subject, _) in running() {
@@ -121,9 +121,9 @@ fn doubt(node: usize, views: &[Option<Cluster>]) -> Option<String> {
 async fn ask(health: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(health).await?;
     stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
-    let mut answer = String::new();
-    stream.take(MAX_ANSWER).read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.take(MAX_RESPONSE).read_to_string(&mut response).await?;
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -174,10 +174,10 @@ mod tests {
     #[test]
     fn node_counts_once_it_and_all_running_nodes_see_each_other() {
         let whole = || view(["ready", "ready", "dead"]);
-        assert_eq!(doubt(1, &[whole(), whole(), None]), None, "node-3 is down");
+        assert_eq!(readiness_problem(1, &[whole(), whole(), None]), None, "node-3 is down");
         let unseen = [view(["ready", "dead", "dead"]), whole(), None];
-        assert_eq!(doubt(1, &unseen).unwrap(), "node-1 lists node-2 as dead");
+        assert_eq!(readiness_problem(1, &unseen).unwrap(), "node-1 lists node-2 as dead");
         let blind = [whole(), view(["dead", "ready", "dead"]), None];
-        assert_eq!(doubt(1, &blind).unwrap(), "node-2 lists node-1 as dead");
+        assert_eq!(readiness_problem(1, &blind).unwrap(), "node-2 lists node-1 as dead");
     }
 }

@@ -17,8 +17,8 @@ pub(super) fn find(program: &OsStr) -> Result<PathBuf, BadDev> {
     if is_path {
         return check(path);
     }
-    let folders = env::var_os("PATH").unwrap_or_default();
-    let found = env::split_paths(&folders).map(|folder| folder.join(path)).find(|file| check(file).is_ok());
+    let dirs = env::var_os("PATH").unwrap_or_default();
+    let found = env::split_paths(&dirs).map(|dir| dir.join(path)).find(|file| check(file).is_ok());
     found.ok_or_else(|| missing(path))
 }
 

@@ -17,7 +17,7 @@ use super::{Entities, line::Line, progress::Progress};
 use crate::{
     args::{
         common::DataOutput,
-        entities::{ExportArgs, ImportArgs},
+        entity::{ExportArgs, ImportArgs},
     },
     change::asker,
     error::CliError,
@@ -32,7 +32,7 @@ const PAGE: usize = 1000;
 /// The size at which a page of an import takes no further line, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
 /// How long a page is sent again while a shard or the store is away. A take-over ends sooner.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
 
 fn unusable(path: &Path, verb: &str, error: &io::Error) -> CliError {
@@ -49,8 +49,8 @@ pub(super) async fn export(args: &ExportArgs, out: &mut Output) -> Result<(), Cl
         return check_pending(&entities, args).await;
     };
     let unwritable = |error: io::Error| unusable(path, "write", &error);
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = NamedTempFile::new_in(folder).map_err(unwritable)?;
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = NamedTempFile::new_in(dir).map_err(unwritable)?;
     let exported = each_page(&entities, async |lines| file.write_all(lines.as_bytes()).map_err(unwritable)).await?;
     check_pending(&entities, args).await?;
     file.as_file().sync_all().map_err(unwritable)?;
@@ -79,7 +79,7 @@ async fn check_pending(entities: &Entities, args: &ExportArgs) -> Result<(), Cli
         return Ok(());
     }
     Err(CliError::Failed(format!(
-        "{problem}; stop its clients, retry or discard its dead letters, and wait until `outpost deliveries` shows none, or pass --leave-pending"
+        "{problem}; stop its clients, retry or discard its dead letters, and wait until `outpost delivery list` shows none, or pass --leave-pending"
     )))
 }
 
@@ -104,8 +104,8 @@ pub(super) async fn import(args: &ImportArgs, out: &mut Output) -> Result<(), Cl
     let request = |entities, check_only| PutEntitiesRequest {
         entities,
         overwrite: args.overwrite,
-        by: asker(args.change.by.as_deref()),
-        why: args.why.clone(),
+        author: asker(args.change.author.as_deref()),
+        reason: args.reason.clone(),
         check_only,
         ..PutEntitiesRequest::default()
     };
@@ -166,8 +166,10 @@ async fn patiently<T>(request: impl AsyncFn() -> Result<T, CliError>) -> Result<
     let began = Instant::now();
     loop {
         match request().await {
-            Err(CliError::Answered(answer)) if answer.code() == Code::Unavailable && began.elapsed() < PATIENCE => {
-                eprintln!("waiting: {answer}");
+            Err(CliError::Server(response))
+                if response.code() == Code::Unavailable && began.elapsed() < RETRY_TIMEOUT =>
+            {
+                eprintln!("waiting: {response}");
                 sleep(PAUSE).await;
             }
             result => return result,

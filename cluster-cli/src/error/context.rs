@@ -14,8 +14,8 @@ pub(crate) enum BadContext {
     #[error("`{0}` can't name a context; `none` is what no context is called")]
     Name(String),
     #[error(
-        "context `{0}` names some of what goes together, and not all: certificate, key and authorities; or, to show a token, \
-         authorities and cluster; `outpost context set` mends it"
+        "context `{0}` names some of what goes together, and not all: certificate, key and ca; or, to show a token, \
+         ca and cluster; `outpost context set` mends it"
     )]
     Half(String),
     #[error(

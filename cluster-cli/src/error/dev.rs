@@ -32,12 +32,12 @@ pub(crate) enum BadDev {
     #[error("can't listen on {address}: {error}; choose other ports with --base-port")]
     Listen { address: SocketAddr, error: io::Error },
     #[error("can't use the folder {}: {error}; name another with --dir", path.display())]
-    Folder { path: PathBuf, error: io::Error },
+    Dir { path: PathBuf, error: io::Error },
     #[error(
         "`outpost dev` already runs with the data in {path}; end it, or name another folder with --dir\n  \
          if it was killed, end its nodes: pkill -f '{path}/node-'"
     )]
-    FolderInUse { path: String },
+    DirInUse { path: String },
     #[error("the path {} is not UTF-8, and can't be a setting", path.display())]
     Path { path: PathBuf },
     #[error("can't listen for signals: {0}")]
@@ -59,14 +59,14 @@ impl BadDev {
             | Self::OnlyLibraries
             | Self::SeveralPrograms { .. }
             | Self::NoPorts { .. }
-            | Self::FolderInUse { .. }
+            | Self::DirInUse { .. }
             | Self::Path { .. } => exit::USAGE,
             Self::BuildFailed
             | Self::Listen { .. }
             | Self::Copy { .. }
-            | Self::Folder { .. }
+            | Self::Dir { .. }
             | Self::Signals(_)
-            | Self::NoneLeft => exit::ANSWERED,
+            | Self::NoneLeft => exit::FAILURE,
             Self::Killed => exit::INTERRUPTED,
         }
     }

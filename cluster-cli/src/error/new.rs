@@ -26,7 +26,7 @@ impl BadProject {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Name(_) | Self::Reserved(_) | Self::Exists(_) | Self::NoCheckout(_) => exit::USAGE,
-            Self::Write { .. } => exit::ANSWERED,
+            Self::Write { .. } => exit::FAILURE,
         }
     }
 }

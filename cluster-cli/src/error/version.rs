@@ -1,4 +1,4 @@
-//! The errors of `check-compat`.
+//! The errors of `cluster check-compat`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `audit`: shows the changes that operators made, and checks that the record was not altered.
+//! `cluster audit`: shows the changes that operators made, and checks that the record was not altered.
 
 use outpost_proto::{
     admin::v1::{AuditEntry, AuditRequest, AuditResponse},
@@ -9,8 +9,8 @@ use serde_json::json;
 use crate::{
     admin::Admin,
     args::{
+        cluster::{AuditArgs, AuditCommand},
         common::DataOutput,
-        look::{AuditArgs, AuditVerb},
     },
     error::CliError,
     output::Output,
@@ -20,8 +20,8 @@ use crate::{
 pub(crate) async fn run(args: &AuditArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     let told = admin.ask("the question what operators changed", admin.client().audit(AuditRequest {})).await?;
-    match (&args.verb, args.output) {
-        (Some(AuditVerb::Verify { contains }), output) => {
+    match (&args.command, args.output) {
+        (Some(AuditCommand::Verify { contains }), output) => {
             let head = verified(&told, contains.as_deref()).map_err(CliError::Failed)?;
             match output {
                 DataOutput::Json => out.print_json(&json!({ "entries": told.entries.len(), "head": head })).await,
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &AuditArgs, out: &mut Output) -> Result<(), CliErr
 }
 
 fn line(entry: &AuditEntry) -> String {
-    let AuditEntry { index, at_ms, by, from, kind, text, .. } = entry;
+    let AuditEntry { index, at_ms, author: by, from, kind, text, .. } = entry;
     format!("{} {index:>6}  {kind:15}  {text} (by {by}, from {from})\n", time(*at_ms))
 }
 
@@ -76,7 +76,7 @@ mod tests {
     fn told() -> AuditResponse {
         let mut previous = audit::FIRST.to_owned();
         let entries = (1..=3u64).map(|index| {
-            let entry = AuditEntry { index, by: "alice".to_owned(), ..AuditEntry::default() };
+            let entry = AuditEntry { index, author: "alice".to_owned(), ..AuditEntry::default() };
             previous = audit::hash(&previous, &entry);
             AuditEntry { hash: previous.clone(), ..entry }
         });
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(verified(&told(), Some(&told().entries[0].hash.to_uppercase())), Ok(head));
         assert!(verified(&told(), Some("00ff")).unwrap_err().contains("00ff"));
         let mut forged = told();
-        forged.entries[1].by = "mallory".to_owned();
+        forged.entries[1].author = "mallory".to_owned();
         assert!(verified(&forged, None).unwrap_err().contains("index 2"));
         assert_eq!(verified(&AuditResponse { entries: Vec::new(), ..told() }, None), Ok(audit::FIRST.to_owned()));
     }
@@ -100,7 +100,7 @@ mod tests {
         let entry = AuditEntry {
             index: 12,
             at_ms: 1_700_000_000_000,
-            by: "alice".to_owned(),
+            author: "alice".to_owned(),
             from: "10.0.0.9:5 at node-1".to_owned(),
             kind: "node-cordoned".to_owned(),
             text: "node-2 gets nothing new".to_owned(),

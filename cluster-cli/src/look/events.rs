@@ -1,17 +1,17 @@
-//! `events`: shows the cluster's events.
+//! `cluster log`: shows the cluster's events.
 
 use outpost_proto::admin::v1::{Event, EventsRequest};
 use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::EventsArgs},
+    args::{cluster::LogArgs, common::DataOutput},
     error::CliError,
     output::{self, Output},
     text::time,
 };
 
-pub(crate) async fn run(args: &EventsArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &LogArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     let request = EventsRequest { after: args.since, follow: args.follow };
     let mut events = admin.ask("the question what happened", admin.client().events(request)).await?;
@@ -35,7 +35,7 @@ pub(super) fn line(event: &Event) -> String {
     let subject =
         [&event.module, &event.node].into_iter().filter(|name| !name.is_empty() && !event.text.contains(*name));
     let subject: String = subject.map(|name| format!("{name}: ")).collect();
-    let by = if event.by.is_empty() { String::new() } else { format!(" (by {})", event.by) };
+    let by = if event.author.is_empty() { String::new() } else { format!(" (by {})", event.author) };
     format!("{} {:>6}  {:15}  {subject}{}{by}", time(event.at_ms), event.index, event.kind, event.text)
 }
 
@@ -51,7 +51,7 @@ mod tests {
             kind: "moved".to_owned(),
             module: "cart".to_owned(),
             node: "node-2".to_owned(),
-            by: "ada@desk".to_owned(),
+            author: "ada@desk".to_owned(),
             text: "moved from node-1 to node-2".to_owned(),
         };
         assert_eq!(

@@ -1,10 +1,10 @@
-//! `graph`: shows which module may call which, and how often it does.
+//! `module graph`: shows which module may call which, and how often it does.
 
 use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::traffic::{GraphArgs, GraphOutput},
+    args::module::{GraphArgs, GraphOutput},
     error::CliError,
     names,
     output::Output,
@@ -13,13 +13,13 @@ use crate::{
 
 pub(crate) async fn run(args: &GraphArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
-    if let Some(module) = &args.who_calls {
+    if let Some(module) = &args.callers_of {
         names::module(&admin.cluster().await?, module)?;
     }
     let rates = traffic::measure(&admin, args.window).await?;
     let graph = rates
         .graph(&admin.describe().await?)
-        .answer(args.cycles, args.who_calls.as_ref())
+        .filter(args.cycles, args.callers_of.as_ref())
         .map_err(CliError::Refusal)?;
     let idle = if rates.flows.is_empty() { "\nthe cluster had no calls; count for longer with --window" } else { "" };
     match args.output {

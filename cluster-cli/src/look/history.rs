@@ -1,4 +1,4 @@
-//! `history`: shows the versions of the placement.
+//! `placement history` and `placement show`: print the versions of the placement.
 
 use outpost_proto::admin::v1::PlacementVersion;
 use serde_json::json;
@@ -7,7 +7,7 @@ use crate::{
     admin::Admin,
     args::{
         common::DataOutput,
-        look::{HistoryArgs, HistoryVerb},
+        placement::{HistoryArgs, ShowArgs},
     },
     change::document,
     error::CliError,
@@ -17,23 +17,26 @@ use crate::{
 
 pub(crate) async fn run(args: &HistoryArgs, out: &mut Output) -> Result<(), CliError> {
     let versions = document::history(&Admin::connect(&args.node).await?).await?;
-    match (args.verb, args.output) {
-        (None, DataOutput::Json) => out.print_json(&json!(versions)).await,
-        (None, DataOutput::Table) => out.print_told(&text(&versions)).await,
-        (Some(HistoryVerb::Show { version }), output) => {
-            let found = versions.iter().find(|it| it.version == version).ok_or(CliError::NoVersion { version })?;
-            match output {
-                DataOutput::Json => out.print_json(&json!(found)).await,
-                // The document is printed unchanged, so that it can be applied again.
-                DataOutput::Table => out.print(&found.document).await,
-            }
-        }
+    match args.output {
+        DataOutput::Json => out.print_json(&json!(versions)).await,
+        DataOutput::Table => out.print_told(&text(&versions)).await,
+    }
+}
+
+pub(crate) async fn show(args: &ShowArgs, out: &mut Output) -> Result<(), CliError> {
+    let versions = document::history(&Admin::connect(&args.node).await?).await?;
+    let version = args.version;
+    let found = versions.iter().find(|it| it.version == version).ok_or(CliError::NoVersion { version })?;
+    match args.output {
+        DataOutput::Json => out.print_json(&json!(found)).await,
+        // The document is printed unchanged, so that it can be applied again.
+        DataOutput::Table => out.print(&found.document).await,
     }
 }
 
 fn text(versions: &[PlacementVersion]) -> String {
     let rows = versions.iter().map(|it| {
-        [it.version.to_string(), time(it.at_ms), dash(&it.by), dash(it.why.lines().next().unwrap_or_default())]
+        [it.version.to_string(), time(it.at_ms), dash(&it.author), dash(it.reason.lines().next().unwrap_or_default())]
     });
     table(["VERSION", "AT", "BY", "WHY"], rows)
 }
@@ -47,8 +50,8 @@ mod tests {
         let version = PlacementVersion {
             version: 3,
             at_ms: 1_700_000_000_000,
-            by: "ada@desk".to_owned(),
-            why: "for the sale\nand more".to_owned(),
+            author: "ada@desk".to_owned(),
+            reason: "for the sale\nand more".to_owned(),
             document: String::new(),
         };
         let shown = text(&[version]);

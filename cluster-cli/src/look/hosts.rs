@@ -1,4 +1,4 @@
-//! `modules --where`: shows the hosts of a module.
+//! `module hosts`: shows the hosts of a module.
 
 use std::io::{self, IsTerminal as _};
 
@@ -11,26 +11,21 @@ use serde_json::json;
 use super::modules::{kind, pin, state};
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::ModulesArgs},
+    args::{common::DataOutput, module::HostsArgs},
     error::CliError,
     names,
     output::Output,
     text::{dash, table},
 };
 
-pub(super) async fn run(
-    module: &str,
-    args: &ModulesArgs,
-    format: DataOutput,
-    out: &mut Output,
-) -> Result<(), CliError> {
+pub(crate) async fn run(args: &HostsArgs, out: &mut Output) -> Result<(), CliError> {
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
-    let module = names::module(&cluster, module)?;
+    let module = names::module(&cluster, &args.module)?;
     let module = match &args.key {
         Some(key) => names::module(&cluster, module.name.split('/').next().unwrap_or_default())?.shard_of(key),
         None => module,
     };
-    if format == DataOutput::Json {
+    if args.output == DataOutput::Json {
         let hosts = module.hosts.iter().map(|host| {
             let mut value = json!(host);
             match module.kind.as_str() {

@@ -1,14 +1,14 @@
-//! `modules`: shows the modules, the call graph, the hosts of one module, or the moves under way.
+//! `module list`: shows the modules, the call graph, or the moves under way.
 
 use outpost_proto::admin::v1::ClusterModule;
 use serde_json::json;
 
-use super::{hosts, moves};
+use super::moves;
 use crate::{
     admin::Admin,
     args::{
         common::DataOutput,
-        look::{ModulesArgs, ModulesOutput},
+        module::{ModuleListArgs, ModuleListOutput},
     },
     describe,
     error::CliError,
@@ -16,29 +16,26 @@ use crate::{
     text::{dash, table, time},
 };
 
-pub(crate) async fn run(args: &ModulesArgs, out: &mut Output) -> Result<(), CliError> {
-    if let Some(module) = &args.hosts_of {
-        return hosts::run(module, args, data_output(args.output)?, out).await;
-    }
+pub(crate) async fn run(args: &ModuleListArgs, out: &mut Output) -> Result<(), CliError> {
     if args.moving {
         return moves::run(args, data_output(args.output)?, out).await;
     }
     // The call graph is the same on every node, since all nodes run the same program.
-    if args.local || args.output == ModulesOutput::Mermaid {
+    if args.local || args.output == ModuleListOutput::Mermaid {
         return describe::modules(args, out).await;
     }
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
     match args.output {
-        ModulesOutput::Json => out.print_json(&json!(cluster.modules)).await,
+        ModuleListOutput::Json => out.print_json(&json!(cluster.modules)).await,
         _ => out.print_told(&text(&cluster.modules)).await,
     }
 }
 
-fn data_output(output: ModulesOutput) -> Result<DataOutput, CliError> {
+fn data_output(output: ModuleListOutput) -> Result<DataOutput, CliError> {
     match output {
-        ModulesOutput::Table => Ok(DataOutput::Table),
-        ModulesOutput::Json => Ok(DataOutput::Json),
-        ModulesOutput::Mermaid => Err(CliError::Refusal("--where and --moving print only a table or JSON".to_owned())),
+        ModuleListOutput::Table => Ok(DataOutput::Table),
+        ModuleListOutput::Json => Ok(DataOutput::Json),
+        ModuleListOutput::Mermaid => Err(CliError::Refusal("--moving prints only a table or JSON".to_owned())),
     }
 }
 
@@ -92,7 +89,7 @@ fn hosts(module: &ClusterModule) -> String {
 }
 
 fn remarks(module: &ClusterModule) -> Vec<String> {
-    let mut remarks = [&module.problems[..], &module.troubles].concat();
+    let mut remarks = [&module.problems[..], &module.runtime_problems].concat();
     let failed = module.hosts.iter().filter(|host| !host.error.is_empty());
     remarks.extend(failed.map(|host| format!("{}: {}", host.node, host.error)));
     remarks.extend(pin(module));

@@ -1,21 +1,21 @@
-//! `modules --moving`: shows the moves that are under way.
+//! `module list --moving`: shows the moves that are under way.
 
 use std::io::{self, IsTerminal as _};
 
 use futures_util::StreamExt as _;
-use outpost_proto::admin::v1::{Cluster, Movement};
+use outpost_proto::admin::v1::{Cluster, MoveStatus};
 use serde_json::{Value, json};
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::ModulesArgs},
+    args::{common::DataOutput, module::ModuleListArgs},
     error::CliError,
     output::{self, Output},
     text::{bytes, dash, table, time},
     wait::{follow::views, host_names, is_switching, movement::phase},
 };
 
-pub(super) async fn run(args: &ModulesArgs, format: DataOutput, out: &mut Output) -> Result<(), CliError> {
+pub(super) async fn run(args: &ModuleListArgs, format: DataOutput, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     let (first, rest) = admin.watch().await?;
     if !args.watch {
@@ -54,15 +54,15 @@ fn show(output: DataOutput, cluster: &Cluster) -> String {
     }
 }
 
-fn moves(cluster: &Cluster) -> impl Iterator<Item = (&str, Movement)> {
+fn moves(cluster: &Cluster) -> impl Iterator<Item = (&str, MoveStatus)> {
     cluster.placed().filter_map(|module| {
-        let switch = || Movement {
+        let switch = || MoveStatus {
             from: host_names(module),
             to: module.moving_to.clone(),
             phase: "switching".to_owned(),
-            ..Movement::default()
+            ..MoveStatus::default()
         };
-        Some((module.name.as_str(), module.movement.clone().or_else(|| is_switching(module).then(switch))?))
+        Some((module.name.as_str(), module.active_move.clone().or_else(|| is_switching(module).then(switch))?))
     })
 }
 
@@ -85,7 +85,7 @@ fn text(cluster: &Cluster) -> String {
             it.phase.clone(),
             since(it),
             if it.bytes == 0 { "-".to_owned() } else { bytes(it.bytes) },
-            dash(&it.by),
+            dash(&it.author),
         ]
     });
     let rows: Vec<[String; 8]> = rows.collect();
@@ -96,19 +96,19 @@ fn text(cluster: &Cluster) -> String {
 }
 
 /// Returns the start time of a move. The assignment does not keep that time once the move is decided.
-fn since(movement: &Movement) -> String {
-    if movement.begun_ms == 0 { "-".to_owned() } else { time(movement.begun_ms) }
+fn since(movement: &MoveStatus) -> String {
+    if movement.started_ms == 0 { "-".to_owned() } else { time(movement.started_ms) }
 }
 
 /// Formats a move: `101 from node-1 to node-2, since 2026-01-01T00:00:00Z (by ada@desk): copying 12.3 MiB`.
-pub(crate) fn line(movement: &Movement, epoch: u64) -> String {
-    let since = if movement.begun_ms == 0 { String::new() } else { format!(", since {}", since(movement)) };
-    let by = if movement.by.is_empty() { String::new() } else { format!(" (by {})", movement.by) };
+pub(crate) fn line(movement: &MoveStatus, epoch: u64) -> String {
+    let since = if movement.started_ms == 0 { String::new() } else { format!(", since {}", since(movement)) };
+    let by = if movement.author.is_empty() { String::new() } else { format!(" (by {})", movement.author) };
     format!("{} from {} to {}{since}{by}: {}", movement.id, movement.from, movement.to, phase(movement, epoch))
 }
 
 /// Formats the reason for a wait: `waits for 2 calls to end on node-1; callers wait since 2026-01-01T00:00:00Z`.
-pub(crate) fn waits_for(movement: &Movement) -> Option<String> {
+pub(crate) fn waits_for(movement: &MoveStatus) -> Option<String> {
     let since = match movement.closed_ms {
         0 => String::new(),
         closed_ms => format!("; callers wait since {}", time(closed_ms)),
@@ -124,32 +124,33 @@ mod tests {
 
     #[test]
     fn move_prints_as_one_line() {
-        let movement = Movement {
+        let movement = MoveStatus {
             id: 101,
             from: "node-1".to_owned(),
             to: "node-2".to_owned(),
             phase: "copying".to_owned(),
-            begun_ms: 1_700_000_000_000,
+            started_ms: 1_700_000_000_000,
             bytes: 1536,
-            by: "ada@desk".to_owned(),
-            ..Movement::default()
+            author: "ada@desk".to_owned(),
+            ..MoveStatus::default()
         };
         assert_eq!(waits_for(&movement), None);
-        let stuck = Movement {
+        let stuck = MoveStatus {
             waits_for: "2 calls to end on node-1".to_owned(),
             closed_ms: 1_700_000_000_000,
             ..movement.clone()
         };
         let told = "waits for 2 calls to end on node-1; callers wait since 2023-11-14T22:13:20Z";
         assert_eq!(waits_for(&stuck).as_deref(), Some(told));
-        let decided = Movement {
+        let decided = MoveStatus {
             id: 90,
             from: "node-3".to_owned(),
             to: "node-1".to_owned(),
             phase: "activating".to_owned(),
-            ..Movement::default()
+            ..MoveStatus::default()
         };
-        let module = |name: &str, movement| ClusterModule { name: name.to_owned(), movement, ..Default::default() };
+        let module =
+            |name: &str, movement| ClusterModule { name: name.to_owned(), active_move: movement, ..Default::default() };
         let cluster = Cluster {
             modules: vec![
                 module("cart", Some(movement.clone())),

@@ -1,22 +1,22 @@
-//! `nodes`: shows the nodes.
+//! `node list`: shows the nodes.
 
 use outpost_proto::admin::v1::{Cluster, ClusterNode};
 use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::look::{NodesArgs, NodesOutput},
+    args::node::{NodeListArgs, NodeListOutput},
     error::CliError,
     output::Output,
     text::{dash, list, table},
 };
 
-pub(crate) async fn run(args: &NodesArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &NodeListArgs, out: &mut Output) -> Result<(), CliError> {
     let cluster = Admin::connect(&args.node).await?.cluster().await?;
     match args.output {
-        NodesOutput::Table => out.print_told(&(narrow(listed(&cluster)) + &crashed(&cluster))).await,
-        NodesOutput::Wide => out.print_told(&(wide(listed(&cluster)) + &crashed(&cluster))).await,
-        NodesOutput::Json => out.print_json(&json!(cluster.nodes)).await,
+        NodeListOutput::Table => out.print_told(&(narrow(listed(&cluster)) + &crashed(&cluster))).await,
+        NodeListOutput::Wide => out.print_told(&(wide(listed(&cluster)) + &crashed(&cluster))).await,
+        NodeListOutput::Json => out.print_json(&json!(cluster.nodes)).await,
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn crashed(cluster: &Cluster) -> String {
     match cluster.crashed.as_slice() {
         [] => String::new(),
         names => format!(
-            "\ncrashed long ago: {}; `outpost forget NODE` removes a node that will not come back\n",
+            "\ncrashed long ago: {}; `outpost node remove NODE` removes a node that will not come back\n",
             names.join(", ")
         ),
     }
@@ -148,7 +148,7 @@ mod tests {
             ..Cluster::default()
         };
         assert_eq!(listed(&cluster).count(), 1);
-        assert!(crashed(&cluster).starts_with("\ncrashed long ago: node-7, node-9; `outpost forget NODE`"));
+        assert!(crashed(&cluster).starts_with("\ncrashed long ago: node-7, node-9; `outpost node remove NODE`"));
         assert_eq!(crashed(&Cluster::default()), "");
         let drained = ClusterNode { drained: true, ..nodes[0].clone() };
         assert_eq!(state(&drained), "ready, drained");

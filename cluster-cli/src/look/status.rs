@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use super::nodes;
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::StatusArgs},
+    args::{common::DataOutput, status::StatusArgs},
     change::voters,
     describe,
     error::CliError,
@@ -81,7 +81,7 @@ fn text(cluster: &Cluster) -> String {
         text += &format!("\n{}:\n", count(problems.len(), "problem"));
         text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
     }
-    let lost = cluster.modules.iter().filter_map(|module| Some((&module.name, module.lost.as_ref()?)));
+    let lost = cluster.modules.iter().filter_map(|module| Some((&module.name, module.state_loss.as_ref()?)));
     let lost: String = lost.map(|(name, lost)| format!("  {name}: {} ({})\n", lost.text, time(lost.at_ms))).collect();
     if !lost.is_empty() {
         text += &format!("\nstate lost within a day:\n{lost}");
@@ -111,7 +111,7 @@ fn tally<'a>(states: impl Iterator<Item = &'a str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterModule, ClusterNode, Loss, Voter};
+    use outpost_proto::admin::v1::{ClusterModule, ClusterNode, StateLoss, Voter};
 
     use super::*;
 
@@ -134,8 +134,8 @@ mod tests {
             state: state.to_owned(),
             ..ClusterModule::default()
         };
-        let lost = Loss { at_ms: 1_700_000_000_000, text: "what it had in memory on node-1 is lost".to_owned() };
-        let links = ClusterModule { lost: Some(lost), ..module("links", "serving") };
+        let lost = StateLoss { at_ms: 1_700_000_000_000, text: "what it had in memory on node-1 is lost".to_owned() };
+        let links = ClusterModule { state_loss: Some(lost), ..module("links", "serving") };
         let voter = Voter { node: "node-1".to_owned(), raft_id: 1, state: "leader".to_owned() };
         let cluster = Cluster {
             application: "shop".to_owned(),

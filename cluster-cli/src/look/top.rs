@@ -1,4 +1,4 @@
-//! `top`: shows the busiest shards and keys of a module.
+//! `module top`: shows the busiest shards and keys of a module.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, shards::TopArgs},
+    args::{common::DataOutput, module::TopArgs},
     error::CliError,
     names,
     output::Output,
     screen::Screen,
-    text::{bytes, count, table, unanswered},
+    text::{bytes, count, no_response, table},
 };
 
 /// The width of the bar for all calls.
@@ -59,7 +59,7 @@ fn text(top: &TopResponse, window: Duration, limit: usize) -> String {
         } else {
             table(["KEY", "SHARD", "CALLS/S", "SHARE"], keys)
         },
-        unanswered(&top.problems),
+        no_response(&top.problems),
     )
 }
 

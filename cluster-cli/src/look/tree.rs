@@ -1,4 +1,4 @@
-//! `tree`: shows the modules and tasks of each node, with their restarts and errors.
+//! `module tree`: shows the modules and tasks of each node, with their restarts and errors.
 
 use std::{io::IsTerminal as _, time::Duration};
 
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     admin::Admin,
-    args::look::{TreeArgs, TreeOutput},
+    args::module::{TreeArgs, TreeOutput},
     error::CliError,
     names,
     output::{self, Output},
@@ -59,7 +59,9 @@ fn render(mut tree: TreeResponse, args: &TreeArgs) -> String {
     match args.output {
         TreeOutput::Json if args.follow => json!(tree).to_string(),
         TreeOutput::Json => format!("{:#}", json!(tree)),
-        TreeOutput::Text if nodes.is_empty() => "no node hosts the module; `outpost why` tells the reason".to_owned(),
+        TreeOutput::Text if nodes.is_empty() => {
+            "no node hosts the module; `outpost module describe` tells the reason".to_owned()
+        }
         TreeOutput::Text => printable(&text(&nodes)),
         TreeOutput::Mermaid => printable(&mermaid(&nodes)),
     }
@@ -92,12 +94,12 @@ fn module(module: &SupervisedModule, history: bool) -> Branch {
         (module.failed_starts, "failed start"),
         (module.panics, "panic"),
         (module.queued, "queued call"),
-        (module.refused + module.shed, "refused call"),
+        (module.rejected + module.shed, "refused call"),
     ];
     let stalls = module.stalls.iter().map(|stall| {
         let stalls = count(stall.count as usize, "stall");
         let longest = Duration::from_millis(stall.longest_ms);
-        format!("{stalls} of a shared thread, up to {longest:.1?}: {}", stall.by)
+        format!("{stalls} of a shared thread, up to {longest:.1?}: {}", stall.source)
     });
     let present = module.problems.iter().filter(|problem| problem.shards > 0);
     let problems: Vec<String> = present.map(|problem| format!("{}: {}", problem.kind, problem.text)).collect();

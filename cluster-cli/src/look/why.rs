@@ -1,4 +1,4 @@
-//! `why`: explains the placement of a module.
+//! `module describe`: explains the placement of a module.
 
 use outpost_proto::admin::v1::{ExplainRequest, ExplainResponse};
 use serde_json::json;
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     admin::Admin,
-    args::{common::DataOutput, look::WhyArgs},
+    args::{common::DataOutput, module::DescribeArgs},
     error::CliError,
     names,
     output::Output,
@@ -18,7 +18,7 @@ use crate::{
     wait::host_names,
 };
 
-pub(crate) async fn run(args: &WhyArgs, out: &mut Output) -> Result<(), CliError> {
+pub(crate) async fn run(args: &DescribeArgs, out: &mut Output) -> Result<(), CliError> {
     let admin = Admin::connect(&args.node).await?;
     names::module(&admin.cluster().await?, &args.module)?;
     let request = ExplainRequest { module: args.module.clone() };
@@ -45,12 +45,12 @@ fn text(explained: &ExplainResponse) -> String {
             text.extend(lines.iter().map(|line| format!("  {line}\n")));
         }
     };
-    let movement = module.movement.iter().flat_map(|movement| {
+    let movement = module.active_move.iter().flat_map(|movement| {
         let line = moves::line(movement, module.epoch);
         std::iter::once(line).chain(moves::waits_for(movement))
     });
     section("move", movement.collect());
-    section("problems", [&module.problems[..], &module.troubles].concat());
+    section("problems", [&module.problems[..], &module.runtime_problems].concat());
     section("rules", explained.rules.iter().cloned().chain(pin(&module)).collect());
     let rows = explained.nodes.iter().map(|node| {
         let verdict = match (node.host, node.eligible) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_proto::{graph::CallFigures, text::seconds};
+use outpost_proto::{graph::CallStats, text::seconds};
 use serde::Serialize;
 
 use super::rates::Rates;
@@ -17,7 +17,7 @@ const NOTABLE: f64 = 0.05;
 #[derive(Debug, Serialize)]
 pub(crate) struct Profile {
     #[serde(flatten)]
-    measured: CallFigures,
+    measured: CallStats,
     /// The time between nodes.
     network: f64,
     /// The time in calls of other modules. Calls that overlap, and calls of tasks, make it too high.
@@ -72,7 +72,7 @@ pub(crate) fn explain(module: &str, profile: &Profile, rates: &Rates) -> Vec<Str
             it.stalls
                 .iter()
                 .filter(|_| rates.stalled.contains(module))
-                .map(|it| format!("{} has held a thread of {node} for up to {} ms.", it.by, it.longest_ms)),
+                .map(|it| format!("{} has held a thread of {node} for up to {} ms.", it.source, it.longest_ms)),
         );
     }
     let longest = |of_callees: bool| {

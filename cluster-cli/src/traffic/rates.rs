@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use outpost_proto::{
     admin::v1::{DescribeResponse, MethodTraffic, NodeTraffic, SupervisedModule, TrafficResponse},
     codes::NAMES,
-    graph::{CallFigures, Graph},
+    graph::{CallStats, Graph},
 };
 
 /// The activity of a cluster in a window of time.
@@ -173,8 +173,8 @@ impl Sum {
         })
     }
 
-    pub(crate) fn measured(&self) -> CallFigures {
-        CallFigures {
+    pub(crate) fn measured(&self) -> CallStats {
+        CallStats {
             calls_per_second: self.calls(),
             errors_per_second: self.codes[1..].iter().sum(),
             remote_per_second: self.remote,

@@ -83,7 +83,7 @@ pub(crate) fn rest(cluster: &Cluster, node: &str) -> Remainder {
 /// Returns the state of a module on a node, or `None` if the module is not there.
 fn standing(module: &ClusterModule, node: &str, has_instance: bool) -> Option<String> {
     let host = module.hosts.iter().find(|host| host.node == node);
-    match (&module.movement, host) {
+    match (&module.active_move, host) {
         (Some(movement), _) if movement.from == node => Some(format!("{} to {}", movement.phase, movement.to)),
         (Some(movement), _) if movement.to == node => Some(format!("{} from {}", movement.phase, movement.from)),
         (_, Some(_)) if !module.shards.is_empty() => Some(count(module.shards_on(node).count(), "shard")),
@@ -112,7 +112,7 @@ fn vote(cluster: &Cluster, node: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_proto::admin::v1::{ClusterNode, ModuleHost, Movement, Voter};
+    use outpost_proto::admin::v1::{ClusterNode, ModuleHost, MoveStatus, Voter};
 
     use super::*;
 
@@ -144,23 +144,23 @@ mod tests {
 
     #[test]
     fn drain_progress_names_remaining_modules_and_vote() {
-        let movement = Movement {
+        let movement = MoveStatus {
             from: "node-1".to_owned(),
             to: "node-2".to_owned(),
             phase: "copying".to_owned(),
-            ..Movement::default()
+            ..MoveStatus::default()
         };
-        let cart = ClusterModule { movement: Some(movement), ..module("cart", "ephemeral", "node-1") };
+        let cart = ClusterModule { active_move: Some(movement), ..module("cart", "ephemeral", "node-1") };
         let mut view = cluster(vec![cart, module("orders", "none", "node-2")]);
         view.voters = vec![Voter { node: "node-1".to_owned(), raft_id: 1, state: "follower".to_owned() }];
         let going = |text: &str| Progress::Going(text.to_owned());
         assert_eq!(on_cluster(&view, "node-1"), going("still there: cart (copying to node-2), its vote"));
         // Another node is the owner now. The old instance waits until that owner serves.
         view.modules[0].hosts[0].node = "node-2".to_owned();
-        view.modules[0].movement.as_mut().unwrap().phase = "activating".to_owned();
+        view.modules[0].active_move.as_mut().unwrap().phase = "activating".to_owned();
         view.voters.clear();
         assert_eq!(on_cluster(&view, "node-1"), going("still there: cart (activating to node-2)"));
-        view.modules[0].movement = None;
+        view.modules[0].active_move = None;
         view.nodes[0].modules = vec!["cart".to_owned()];
         assert_eq!(on_cluster(&view, "node-1"), going("still there: cart (ending)"));
         view.nodes[0].modules.clear();

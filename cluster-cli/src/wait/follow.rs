@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use futures_util::{Stream, StreamExt as _, stream};
-use outpost_proto::admin::v1::{Cluster, Movement};
+use outpost_proto::admin::v1::{Cluster, MoveStatus};
 use tokio::time::{self, Instant};
 use tonic::Streaming;
 
@@ -23,7 +23,7 @@ pub(crate) enum Outcome {
         cluster: Box<Cluster>,
         missing: Option<String>,
         /// The last state of the move that the wait was about.
-        movement: Option<Movement>,
+        movement: Option<MoveStatus>,
     },
     Failed(String),
 }

@@ -1,6 +1,6 @@
 //! Determines the state and the outcome of a move. Pure.
 
-use outpost_proto::admin::v1::{Cluster, Event, Movement};
+use outpost_proto::admin::v1::{Cluster, Event, MoveStatus};
 
 use super::{Progress, faults};
 use crate::{status::printable, text::bytes};
@@ -13,7 +13,7 @@ pub(super) fn on_cluster(cluster: &Cluster, module: &str, to: &str, id: u64) -> 
     };
     // The target becomes a host when the log names it the owner.
     let owner = module.hosts.iter().find(|host| host.node == to);
-    match (&module.movement, owner) {
+    match (&module.active_move, owner) {
         (Some(movement), _) if movement.id != id => Progress::Done,
         (_, Some(owner)) if owner.state == "failed" => {
             Progress::Failed(format!("it failed on {to} after the handover{}", faults(module)))
@@ -21,7 +21,7 @@ pub(super) fn on_cluster(cluster: &Cluster, module: &str, to: &str, id: u64) -> 
         (Some(movement), _) => Progress::Step { phase: movement.phase.clone(), text: phase(movement, module.epoch) },
         // The move has ended, but the target does not serve: its report is late, or a take-over is under way.
         (None, Some(owner)) if owner.state != "serving" => {
-            let movement = Movement { phase: "activating".to_owned(), to: to.to_owned(), ..Movement::default() };
+            let movement = MoveStatus { phase: "activating".to_owned(), to: to.to_owned(), ..MoveStatus::default() };
             Progress::Step { text: phase(&movement, module.epoch), phase: movement.phase }
         }
         (None, _) => Progress::Done,
@@ -39,12 +39,12 @@ pub(super) fn gathered(cluster: &Cluster, module: &str, to: &str) -> Progress {
     match module.shards.iter().any(|shard| shard.moving_to == to) {
         true => Progress::Going(text),
         false if there == all => Progress::Done,
-        false => Progress::Failed(format!("only {text}; see `outpost why {}`", module.name)),
+        false => Progress::Failed(format!("only {text}; see `outpost module describe {}`", module.name)),
     }
 }
 
 /// Describes a phase: `copying 12.3 MiB`, `activating on node-2 (epoch 3)`.
-pub(crate) fn phase(movement: &Movement, epoch: u64) -> String {
+pub(crate) fn phase(movement: &MoveStatus, epoch: u64) -> String {
     let taken = movement.bytes > 0;
     let size = bytes(movement.bytes);
     let text = match movement.phase.as_str() {
@@ -65,7 +65,7 @@ pub(crate) enum Ending {
     Moved(FinishedMove),
     /// The move was ended by another change.
     Otherwise {
-        /// The kind of that change: "aborted", "taken-over" or "replicated".
+        /// The kind of that change: "aborted", "failed-over" or "replicated".
         outcome: &'static str,
         reason: String,
     },
@@ -109,22 +109,22 @@ pub(crate) fn cut(text: &str) -> Option<&str> {
 /// Returns the outcome of the move `id`, from the events since then.
 pub(crate) fn ending(events: &[Event], module: &str, id: u64) -> Ending {
     let otherwise = |outcome, event: &Event| {
-        let by = if event.by.is_empty() { String::new() } else { format!(" (by {})", event.by) };
+        let by = if event.author.is_empty() { String::new() } else { format!(" (by {})", event.author) };
         Ending::Otherwise { outcome, reason: format!("{}{by}", event.text) }
     };
-    let mut begun_ms: Option<u64> = None;
+    let mut started_ms: Option<u64> = None;
     for event in events.iter().filter(|event| event.module == module && event.index >= id) {
         match event.kind.as_str() {
-            "move-begun" if event.index == id => begun_ms = Some(event.at_ms),
+            "move-started" if event.index == id => started_ms = Some(event.at_ms),
             "move-aborted" => return otherwise("aborted", event),
             "moved" => {
-                let took_ms = begun_ms.map(|begun_ms| event.at_ms.saturating_sub(begun_ms));
+                let took_ms = started_ms.map(|started_ms| event.at_ms.saturating_sub(started_ms));
                 return Ending::Moved(FinishedMove { text: event.text.clone(), took_ms });
             }
-            "assigned" => return otherwise("taken-over", event),
+            "assigned" => return otherwise("failed-over", event),
             "replicated" => return otherwise("replicated", event),
             // Another move has begun: the events no longer include the end of this one.
-            "move-begun" => return Ending::Unknown,
+            "move-started" => return Ending::Unknown,
             _ => {}
         }
     }
@@ -137,21 +137,26 @@ mod tests {
 
     use super::*;
 
-    fn moving(id: u64, phase: &str, bytes: u64) -> Option<Movement> {
-        Some(Movement {
+    fn moving(id: u64, phase: &str, bytes: u64) -> Option<MoveStatus> {
+        Some(MoveStatus {
             id,
             phase: phase.to_owned(),
             bytes,
             from: "node-1".to_owned(),
             to: "node-2".to_owned(),
-            ..Movement::default()
+            ..MoveStatus::default()
         })
     }
 
-    fn view(movement: Option<Movement>, epoch: u64, node: &str, state: &str) -> Cluster {
+    fn view(movement: Option<MoveStatus>, epoch: u64, node: &str, state: &str) -> Cluster {
         let host = ModuleHost { node: node.to_owned(), state: state.to_owned(), error: "no database".to_owned() };
-        let cart =
-            ClusterModule { name: "cart".to_owned(), epoch, movement, hosts: vec![host], ..ClusterModule::default() };
+        let cart = ClusterModule {
+            name: "cart".to_owned(),
+            epoch,
+            active_move: movement,
+            hosts: vec![host],
+            ..ClusterModule::default()
+        };
         Cluster { modules: vec![cart], ..Cluster::default() }
     }
 
@@ -200,7 +205,7 @@ mod tests {
             at_ms: 1000 * index,
             kind: kind.to_owned(),
             module: "cart".to_owned(),
-            by: "node-3".to_owned(),
+            author: "node-3".to_owned(),
             text: text.to_owned(),
             ..Event::default()
         }
@@ -208,7 +213,7 @@ mod tests {
 
     #[test]
     fn events_tell_how_a_move_ended() {
-        let begun = event(7, "move-begun", "cart moves from node-1 to node-2");
+        let started = event(7, "move-started", "cart moves from node-1 to node-2");
         let prepared = event(8, "move-prepared", "node-2 is ready for cart, and gets it from node-1");
         let moved = event(
             9,
@@ -216,7 +221,7 @@ mod tests {
             "node-2 serves cart, at epoch 3, with 64.0 MiB of state; calls waited for 12.3ms: 1 call was cut off",
         );
         let other = Event { module: "orders".to_owned(), ..event(8, "move-aborted", "orders stays on node-1") };
-        let Ending::Moved(whole) = ending(&[begun.clone(), prepared.clone(), other, moved.clone()], "cart", 7) else {
+        let Ending::Moved(whole) = ending(&[started.clone(), prepared.clone(), other, moved.clone()], "cart", 7) else {
             panic!("it was moved")
         };
         assert_eq!((whole.waited(), whole.state(), whole.took_ms), (Some("12.3ms"), Some("64.0 MiB"), Some(2000)));
@@ -229,16 +234,16 @@ mod tests {
         let aborted = event(9, "move-aborted", "cart stays on node-1: no database");
         let reason = "cart stays on node-1: no database (by node-3)".to_owned();
         let given_up = Ending::Otherwise { outcome: "aborted", reason };
-        assert_eq!(ending(&[begun.clone(), prepared, aborted.clone()], "cart", 7), given_up);
+        assert_eq!(ending(&[started.clone(), prepared, aborted.clone()], "cart", 7), given_up);
         let assigned = event(10, "assigned", "cart is for node-1 to serve");
         assert!(matches!(
-            ending(&[begun.clone(), assigned], "cart", 7),
-            Ending::Otherwise { outcome: "taken-over", .. }
+            ending(&[started.clone(), assigned], "cart", 7),
+            Ending::Otherwise { outcome: "failed-over", .. }
         ));
 
-        let next = event(12, "move-begun", "cart moves from node-1 to node-3");
-        assert_eq!(ending(std::slice::from_ref(&begun), "cart", 7), Ending::Unknown);
+        let next = event(12, "move-started", "cart moves from node-1 to node-3");
+        assert_eq!(ending(std::slice::from_ref(&started), "cart", 7), Ending::Unknown);
         assert_eq!(ending(&[next, event(13, "moved", "cart is node-3's")], "cart", 7), Ending::Unknown);
-        assert_eq!(ending(&[aborted, begun], "cart", 10), Ending::Unknown, "what was before it is not its end");
+        assert_eq!(ending(&[aborted, started], "cart", 10), Ending::Unknown, "what was before it is not its end");
     }
 }

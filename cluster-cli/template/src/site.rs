@@ -8,7 +8,7 @@ use outpost::{BoxError, web::error};
 
 use crate::v1::{CounterHandle, Name};
 
-type Answer<T> = Result<T, Response<String>>;
+type HandlerResult<T> = Result<T, Response<String>>;
 
 /// The factory of the module. The handle reaches the counter on any node.
 pub async fn new(counter: CounterHandle) -> Result<Router, BoxError> {
@@ -16,7 +16,7 @@ pub async fn new(counter: CounterHandle) -> Result<Router, BoxError> {
     Ok(router.with_state(counter))
 }
 
-async fn page(State(counter): State<CounterHandle>) -> Answer<Html<String>> {
+async fn page(State(counter): State<CounterHandle>) -> HandlerResult<Html<String>> {
     let count = counter.get(clicks()).await.map_err(error)?;
     let value = count.get_ref().value;
     Ok(Html(format!(
@@ -28,7 +28,7 @@ async fn page(State(counter): State<CounterHandle>) -> Answer<Html<String>> {
     )))
 }
 
-async fn click(State(counter): State<CounterHandle>) -> Answer<Redirect> {
+async fn click(State(counter): State<CounterHandle>) -> HandlerResult<Redirect> {
     counter.add(clicks()).await.map_err(error)?;
     Ok(Redirect::to("/"))
 }

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::Path, process::Stdio};
 
 use crate::tool::{HANG, Ran, outpost, ran, send};
-use outpost::{Node, Sources};
+use outpost::{ConfigSources, Node};
 use outpost_identity::token::Token;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -21,7 +21,8 @@ pub(crate) struct Shop {
 
 impl Shop {
     pub(crate) async fn start() -> Self {
-        let sources = Sources::on_free_ports().set("store.url", "sqlite::memory:").set("modules.orders.step_ms", "1");
+        let sources =
+            ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("modules.orders.step_ms", "1");
         Self { node: shop::app().start(&sources).await.unwrap() }
     }
 
@@ -63,13 +64,13 @@ async fn replicated_module_moves_to_one_node_and_scale_undoes_that() {
     let shop = Shop::start().await;
     let moved = shop.run(&["move", "storefront", "--to", "node-1"]).await.done();
     assert!(moved.starts_with("storefront runs on node-1 alone"), "{moved}");
-    assert!(shop.run(&["history"]).await.ok().contains("move storefront to node-1 alone"));
-    shop.run(&["scale", "storefront", "every"]).await.done();
-    let modules = shop.run(&["modules"]).await.ok();
+    assert!(shop.run(&["placement", "history"]).await.ok().contains("move storefront to node-1 alone"));
+    shop.run(&["module", "scale", "storefront", "every"]).await.done();
+    let modules = shop.run(&["module", "list"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("storefront") && line.contains("replicated")), "{modules}");
     let moved = shop.run(&["move", "storefront", "--to", "node-1", "-o", "json"]).await.done();
     assert!(moved.contains(r#""outcome": "moved""#), "{moved}");
-    assert!(shop.run(&["modules", "--local"]).await.ok().contains("HTTP at /"));
+    assert!(shop.run(&["module", "list", "--local"]).await.ok().contains("HTTP at /"));
 }
 
 #[tokio::test]
@@ -82,10 +83,10 @@ async fn local_status_and_modules_describe_one_node() {
     let json = shop.run(&["status", "--local", "-o", "json"]).await.ok();
     assert!(json.contains("\"modules\": 11") && json.contains("\"panics\": 0"), "{json}");
 
-    let modules = shop.run(&["modules", "--local"]).await.ok();
+    let modules = shop.run(&["module", "list", "--local"]).await.ok();
     assert!(modules.lines().any(|line| line.contains("shop.v1.Cart") && line.contains("running")), "{modules}");
-    assert!(shop.run(&["modules", "--local", "-o", "json"]).await.ok().contains("\"cycles\": []"));
-    assert!(shop.run(&["modules", "-o", "mermaid"]).await.ok().contains("m_cart --> m_catalog"));
+    assert!(shop.run(&["module", "list", "--local", "-o", "json"]).await.ok().contains("\"cycles\": []"));
+    assert!(shop.run(&["module", "list", "-o", "mermaid"]).await.ok().contains("m_cart --> m_catalog"));
 }
 
 #[tokio::test]
@@ -131,12 +132,12 @@ async fn bidirectional_call_prints_each_answer_at_once() {
     let mut child =
         shop.command(&["call", "Support/Chat", "-d", "-", "-o", "json"]).stdin(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    let mut answers = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut responses = BufReader::new(child.stdout.take().unwrap()).lines();
     // Each message is sent only when the last was answered, as by a person.
-    for (text, answer) in [("hello", "Hello!"), ("can I return it?", "30 days"), ("thanks", "welcome")] {
+    for (text, response) in [("hello", "Hello!"), ("can I return it?", "30 days"), ("thanks", "welcome")] {
         stdin.write_all(format!("{{\"user_id\": \"ada\", \"text\": \"{text}\"}}\n").as_bytes()).await.unwrap();
-        let line = tokio::time::timeout(HANG, answers.next_line()).await.expect("no answer").unwrap().unwrap();
-        assert!(line.contains(answer), "{line}");
+        let line = tokio::time::timeout(HANG, responses.next_line()).await.expect("no answer").unwrap().unwrap();
+        assert!(line.contains(response), "{line}");
     }
     drop(stdin);
     assert_eq!(ran(child).await.ok(), "");
@@ -204,8 +205,8 @@ async fn absent_or_non_grpc_server_is_reported_unreachable() {
 #[tokio::test]
 async fn operator_calls_a_module_through_the_admin_api() {
     let shop = Shop::start().await;
-    let answer = shop.run(&["call", "--internal", "Catalog/Get", r#"{"product_id": "mug"}"#]).await.ok();
-    assert!(answer.contains("\"mug\""), "{answer}");
+    let response = shop.run(&["call", "--internal", "Catalog/Get", r#"{"product_id": "mug"}"#]).await.ok();
+    assert!(response.contains("\"mug\""), "{response}");
 }
 
 #[tokio::test]
@@ -240,8 +241,8 @@ async fn call_works_with_v1alpha_reflection() {
     let mut tasks = JoinSet::new();
     tasks.spawn(server.serve_with_incoming(both, TcpListenerStream::new(listener)));
     let args = ["call", "Health/Check", "--address", &address.to_string()];
-    let answer = ran(outpost(&args).spawn().unwrap()).await.ok();
-    assert_eq!(answer, "{\n  \"status\": \"SERVING\"\n}\n");
+    let response = ran(outpost(&args).spawn().unwrap()).await.ok();
+    assert_eq!(response, "{\n  \"status\": \"SERVING\"\n}\n");
 }
 
 #[cfg(unix)]
@@ -249,8 +250,8 @@ async fn call_works_with_v1alpha_reflection() {
 async fn ctrl_c_ends_a_call_at_once() {
     let shop = Shop::start().await;
     let mut child = shop.command(&["call", "Health/Watch", "-o", "json"]).spawn().unwrap();
-    let mut answers = BufReader::new(child.stdout.take().unwrap()).lines();
-    let first = tokio::time::timeout(HANG, answers.next_line()).await.expect("no answer").unwrap();
+    let mut responses = BufReader::new(child.stdout.take().unwrap()).lines();
+    let first = tokio::time::timeout(HANG, responses.next_line()).await.expect("no answer").unwrap();
     assert_eq!(first.as_deref(), Some("{\"status\":\"SERVING\"}"));
     send("-INT", &child).await;
     assert_eq!(ran(child).await.failed(130), "");
@@ -260,7 +261,7 @@ async fn ctrl_c_ends_a_call_at_once() {
 async fn closed_stdout_is_no_failure() {
     let shop = Shop::start().await;
     // One fails to write, the other has nothing more to write and would wait for ever.
-    for args in [&["modules", "--local", "-o", "json"][..], &["call", "Health/Watch", "-o", "json"]] {
+    for args in [&["module", "list", "--local", "-o", "json"][..], &["call", "Health/Watch", "-o", "json"]] {
         let mut child = shop.command(args).spawn().unwrap();
         drop(child.stdout.take());
         assert_eq!(ran(child).await.ok(), "");
@@ -273,7 +274,7 @@ async fn check_compat_reports_wire_incompatibility() {
     let shop = Shop::start().await;
     let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/shop/proto");
     let ingress = shop.node.ingress_address().to_string();
-    let same = shop.run(&["check-compat", &ingress, sources]).await;
+    let same = shop.run(&["cluster", "check-compat", &ingress, sources]).await;
     assert!(same.code == Some(0) && same.out.starts_with("compatible: "), "{same:?}");
     assert!(same.err.contains("does not list shop.v1.Orders.Create, "), "{same:?}");
 
@@ -287,11 +288,11 @@ async fn check_compat_reports_wire_incompatibility() {
     std::fs::write(&file, text.replacen("string user_id = 1;", "int64 user_id = 1;", 1)).unwrap();
     let changed = changed.display().to_string();
     for old in [&*ingress, sources] {
-        let apart = shop.run(&["check-compat", old, &changed]).await;
+        let apart = shop.run(&["cluster", "check-compat", old, &changed]).await;
         assert!(apart.out.contains("user_id") && apart.out.contains("field-type"), "{apart:?}");
         assert!(apart.failed(1).ends_with("error: one difference keeps the two versions apart\n"));
     }
-    let json = shop.run(&["check-compat", sources, &changed, "-o", "json"]).await;
+    let json = shop.run(&["cluster", "check-compat", sources, &changed, "-o", "json"]).await;
     assert!(json.out.contains("\"compatible\": false") && json.out.contains("\"rule\": \"field-type\""), "{json:?}");
     json.failed(1);
 }
@@ -299,23 +300,23 @@ async fn check_compat_reports_wire_incompatibility() {
 #[tokio::test]
 async fn check_compat_lets_a_retired_method_go() {
     let version = |methods: &str| {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let text =
             format!("syntax = 'proto3'; import 'outpost/v1/options.proto'; message M {{}} service S {{ {methods} }}");
-        std::fs::write(folder.path().join("a.proto"), text).unwrap();
-        folder
+        std::fs::write(dir.path().join("a.proto"), text).unwrap();
+        dir
     };
     let old = version("rpc On(M) returns (M) { option (outpost.v1.retired) = true; }");
     let new = version("");
-    let command = ["check-compat", old.path().to_str().unwrap(), new.path().to_str().unwrap()];
+    let command = ["cluster", "check-compat", old.path().to_str().unwrap(), new.path().to_str().unwrap()];
     let said = ran(outpost(&command).spawn().unwrap()).await.ok();
     assert!(said.starts_with("compatible: "), "{said}");
 }
 
 #[tokio::test]
 async fn check_compat_refuses_an_invalid_version_source() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path("bad.binpb"), b"\xff\xff").unwrap();
     std::fs::create_dir(path("empty")).unwrap();
     std::fs::create_dir(path("broken")).unwrap();
@@ -326,34 +327,34 @@ async fn check_compat_refuses_an_invalid_version_source() {
         (path("empty"), "has no .proto files"),
         (path("broken"), "a.proto:2"),
     ] {
-        let error = ran(outpost(&["check-compat", &version, &version]).spawn().unwrap()).await.failed(2);
+        let error = ran(outpost(&["cluster", "check-compat", &version, &version]).spawn().unwrap()).await.failed(2);
         assert!(error.contains(part), "{part} in {error}");
     }
 }
 
 /// A `kubectl` that forwards to ports that are there, and writes down what it was asked for and its process.
-fn kubectl(folder: &std::path::Path, body: &str) -> String {
+fn kubectl(dir: &std::path::Path, body: &str) -> String {
     use std::os::unix::fs::PermissionsExt as _;
-    let path = folder.join("kubectl");
-    let said = folder.join("said");
+    let path = dir.join("kubectl");
+    let said = dir.join("said");
     let script = format!("#!/bin/sh\necho \"$$ $*\" >> {}\nfor last; do :; done\n{body}\n", said.display());
     std::fs::write(&path, script).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    format!("{}:{}", folder.display(), std::env::var("PATH").unwrap())
+    format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())
 }
 
 #[tokio::test]
 async fn context_reaches_cluster_by_kubectl_port_forward() {
     let shop = Shop::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let admin = shop.node.admin_address().unwrap().port();
     let ingress = shop.node.ingress_address().port();
     let forward = format!(
         "case $last in :7001) port={admin};; :{ingress}) port={ingress};; *) exit 9;; esac\n\
          echo \"Forwarding from 127.0.0.1:$port -> ${{last#:}}\"\nexec sleep 600"
     );
-    let path = kubectl(folder.path(), &forward);
-    let contexts = folder.path().join("contexts.toml");
+    let path = kubectl(dir.path(), &forward);
+    let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| {
         let mut command = outpost(args);
         ran(command.env("PATH", &path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
@@ -366,7 +367,7 @@ async fn context_reaches_cluster_by_kubectl_port_forward() {
     let called = run(&["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "-o", "json"]).await.ok();
     assert!(called.contains("kettle"), "{called}");
 
-    let said = std::fs::read_to_string(folder.path().join("said")).unwrap();
+    let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
     let asked: Vec<(&str, &str)> = said.lines().map(|line| line.split_once(' ').unwrap()).collect();
     let expected = |port: u16| {
         format!("--context=kind --namespace=shop port-forward --address 127.0.0.1 statefulset/shop :{port}")
@@ -385,15 +386,15 @@ async fn context_reaches_cluster_by_kubectl_port_forward() {
 
 #[tokio::test]
 async fn kubectl_errors_are_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    let contexts = folder.path().join("contexts.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let contexts = dir.path().join("contexts.toml");
     std::fs::write(&contexts, "current = \"k\"\n[contexts.k]\nkubernetes = { target = \"statefulset/shop\" }\n")
         .unwrap();
     for (body, part) in [
         ("echo 'Error from server (NotFound): statefulsets.apps \"shop\" not found' >&2; exit 1", "\"shop\" not found"),
         ("echo hello", "said `hello`"),
     ] {
-        let path = kubectl(folder.path(), body);
+        let path = kubectl(dir.path(), body);
         let mut command = outpost(&["status"]);
         let failed = ran(command.env("PATH", path).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
         let error = failed.failed(4);
@@ -408,15 +409,15 @@ async fn kubectl_errors_are_shown() {
 async fn token_generate_prints_secret_and_hash_setting() {
     use std::os::unix::fs::PermissionsExt as _;
 
-    let folder = tempfile::tempdir().unwrap();
-    let run = async |args: &[&str]| ran(outpost(args).current_dir(folder.path()).spawn().unwrap()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let run = async |args: &[&str]| ran(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
     let printed = run(&["token", "generate"]).await.ok();
     let (secret, setting) = printed.trim_end().split_once('\n').unwrap();
     let hash = secret.parse::<Token>().unwrap().hash();
     assert_eq!(setting, format!("token_sha256 = [\"{hash}\"]"));
 
     let setting = run(&["token", "generate", "--out", "ci.token"]).await.ok();
-    let path = folder.path().join("ci.token");
+    let path = dir.path().join("ci.token");
     let written = std::fs::read_to_string(&path).unwrap();
     let token: Token = written.trim().parse().unwrap();
     assert_eq!(setting, format!("token_sha256 = [\"{}\"]\n", token.hash()));
@@ -438,20 +439,17 @@ async fn token_generate_prints_secret_and_hash_setting() {
 
 #[tokio::test]
 async fn certificates_are_revoked_by_name_or_by_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let run = async |args: &[&str]| ran(outpost(args).current_dir(folder.path()).spawn().unwrap()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let run = async |args: &[&str]| ran(outpost(args).current_dir(dir.path()).spawn().unwrap()).await;
     run(&["ca", "init"]).await.ok();
     run(&["ca", "issue", "node-1", "node-2", "--cluster", "shop"]).await.ok();
     let printed = run(&["ca", "revoke", "node-1"]).await.ok();
     let name = "spiffe://outpost.local/outpost/shop/node/node-1";
     assert!(printed.starts_with(&format!("trust/node-1.pem  {name}  revoked\n")), "{printed}");
-    assert!(printed.contains("trust/revocations.pem  number 1, 1 revoked, to be renewed by 2"), "{printed}");
+    assert!(printed.contains("trust/crl.pem  number 1, 1 revoked, to be renewed by 2"), "{printed}");
     let json = run(&["ca", "revoke", "trust/node-1.pem", "trust/node-2.pem", "--days", "30", "-o", "json"]).await.ok();
     let list: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!(
-        (&list["number"], &list["entries"], &list["list"]),
-        (&2.into(), &2.into(), &"trust/revocations.pem".into())
-    );
+    assert_eq!((&list["number"], &list["entries"], &list["list"]), (&2.into(), &2.into(), &"trust/crl.pem".into()));
     let first = &list["revoked"][0];
     let second = &list["revoked"][1];
     assert_eq!(
@@ -465,16 +463,16 @@ async fn certificates_are_revoked_by_name_or_by_file() {
 }
 
 /// A shop whose operator `ci` shows a token, a file with that, and one with another that is none.
-pub(crate) async fn with_token(folder: &Path, scope: &str, settings: &[(&str, &str)]) -> (Shop, String, String) {
+pub(crate) async fn with_token(dir: &Path, scope: &str, settings: &[(&str, &str)]) -> (Shop, String, String) {
     let token = Token::new([1; 32]);
     let write = |name: &str, content: &str| {
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(&path, content).unwrap();
         path.to_str().unwrap().to_owned()
     };
     let operators = format!("[ci]\nscope = \"{scope}\"\ntoken_sha256 = [\"{}\"]", token.hash());
     let operators = write("operators.toml", &operators);
-    let sources = Sources::on_free_ports().set("store.url", "sqlite::memory:").set("admin.operators", &operators);
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("admin.operators", &operators);
     let sources = settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value));
     let shop = Shop { node: shop::app().start(&sources).await.unwrap() };
     (shop, write("ci.token", &format!("{}\n", token.secret())), write("bad.token", &token.secret()[..70]))
@@ -482,17 +480,17 @@ pub(crate) async fn with_token(folder: &Path, scope: &str, settings: &[(&str, &s
 
 #[tokio::test]
 async fn token_authenticates_the_tool_to_the_admin_api() {
-    let folder = tempfile::tempdir().unwrap();
-    let (shop, token, bad) = with_token(folder.path(), "operate", &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (shop, token, bad) = with_token(dir.path(), "operate", &[]).await;
     let nobody = shop.run(&["status"]).await.failed(1);
     assert!(nobody.contains("UNAUTHENTICATED") && nobody.contains("--token-file"), "{nobody}");
     shop.until(&["status", "--token-file", &token], "1 ready").await;
-    let by_variable = shop.command(&["nodes"]).env("OUTPOST_TOKEN_FILE", &token).spawn().unwrap();
+    let by_variable = shop.command(&["node", "list"]).env("OUTPOST_TOKEN_FILE", &token).spawn().unwrap();
     assert!(ran(by_variable).await.ok().contains("ready"));
     // The token is for the node's admin API only; its ingress is another matter.
     let called = ["call", "Catalog/Get", r#"{"product_id": "kettle"}"#, "--token-file", &token];
     assert!(shop.run(&called).await.ok().contains("kettle"));
-    let small = shop.run(&["voters", "set", "3", "--token-file", &token]).await.failed(1);
+    let small = shop.run(&["cluster", "voters", "set", "3", "--token-file", &token]).await.failed(1);
     assert!(small.contains("PERMISSION_DENIED") && small.contains("`ci`"), "{small}");
 
     let unreadable = shop.run(&["status", "--token-file", &bad]).await.failed(2);
@@ -502,7 +500,7 @@ async fn token_authenticates_the_tool_to_the_admin_api() {
         assert!(plain.contains("the token is not sent to") && plain.contains("plain text"), "{plain}");
     }
 
-    let contexts = folder.path().join("contexts.toml");
+    let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| ran(outpost(args).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await;
     run(&["context", "set", "here", "--node", &shop.admin(), "--token-file", &token]).await.ok();
     assert!(run(&["status"]).await.ok().contains("1 ready"));
@@ -513,29 +511,29 @@ async fn token_authenticates_the_tool_to_the_admin_api() {
 
 #[tokio::test]
 async fn token_is_sent_only_to_the_intended_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str| folder.path().join("trust").join(name).to_str().unwrap().to_owned();
-    let contexts = folder.path().join("contexts.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| dir.path().join("trust").join(name).to_str().unwrap().to_owned();
+    let contexts = dir.path().join("contexts.toml");
     let run = async |args: &[&str]| {
         let mut command = outpost(args);
-        ran(command.current_dir(folder.path()).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
+        ran(command.current_dir(dir.path()).env("OUTPOST_CONTEXTS", &contexts).spawn().unwrap()).await
     };
     run(&["ca", "init"]).await.ok();
     run(&["ca", "issue", "node-1", "--cluster", "shop"]).await.ok();
     let certificate = file("node-1.pem");
     let key = file("node-1.key");
     let authorities = file("ca.pem");
-    let trust = [("trust.certificate", &certificate), ("trust.key", &key), ("trust.authorities", &authorities)];
-    let (shop, token, _) = with_token(folder.path(), "operate", &trust.map(|(key, value)| (key, value.as_str()))).await;
+    let trust = [("trust.certificate", &certificate), ("trust.key", &key), ("trust.ca", &authorities)];
+    let (shop, token, _) = with_token(dir.path(), "operate", &trust.map(|(key, value)| (key, value.as_str()))).await;
     let admin = shop.admin();
 
     for (name, cluster) in [("shop", "shop"), ("bank", "bank")] {
-        let set = ["context", "set", name, "--node", &admin, "--authorities", &authorities, "--cluster", cluster];
+        let set = ["context", "set", name, "--node", &admin, "--ca", &authorities, "--cluster", cluster];
         run(&[&set[..], &["--token-file", &token]].concat()).await.ok();
     }
     run(&["status"]).await.ok();
     let other = run(&["status", "--context", "bank"]).await.failed(4);
     assert!(other.contains("which does not belong to cluster `bank`"), "{other}");
-    let half = run(&["context", "set", "x", "--node", &admin, "--authorities", &authorities]).await.failed(2);
-    assert!(half.contains("authorities and cluster"), "{half}");
+    let half = run(&["context", "set", "x", "--node", &admin, "--ca", &authorities]).await.failed(2);
+    assert!(half.contains("ca and cluster"), "{half}");
 }

@@ -1,4 +1,4 @@
-//! `outpost deliveries`, and the commands that must not leave pending calls behind.
+//! `outpost delivery`, and the commands that must not leave pending calls behind.
 
 use std::sync::{
     Arc,
@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use auctions::mail::Mailer;
-use outpost::Sources;
+use outpost::ConfigSources;
 use serde_json::Value;
 
 use crate::{cli::Shop, fake::Fake};
@@ -18,7 +18,7 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
         if is_down.load(Ordering::SeqCst) { Err(tonic::Status::unavailable("the provider is down")) } else { Ok(()) }
     }));
     outpost::testing::provide(&mut app, Arc::new(mailer)).unwrap();
-    let sources = Sources::on_free_ports().set("store.url", "sqlite::memory:").set("delivery.attempts", "1");
+    let sources = ConfigSources::on_free_ports().set("store.url", "sqlite::memory:").set("delivery.max_attempts", "1");
     let cli = Shop { node: app.start(&sources).await.unwrap() };
     cli.run(&["status", "--check", "--wait", "1m"]).await.ok();
     cli
@@ -28,7 +28,7 @@ async fn start(is_down: Arc<AtomicBool>) -> Shop {
 async fn sell_mug(cli: &Shop) -> String {
     cli.run(&["call", "--internal", "Auction/Open", r#"{"id": "mug", "title": "A mug", "seconds": 2}"#]).await.ok();
     cli.run(&["call", "--internal", "Auction/Bid", r#"{"id": "mug", "bidder": "ada", "cents": 5}"#]).await.ok();
-    cli.until(&["deliveries"], "see `outpost deliveries auctions --dead`").await
+    cli.until(&["delivery", "list"], "see `outpost delivery list auctions --dead-letters`").await
 }
 
 fn has_row(table: &str, cells: &[&str]) -> bool {
@@ -38,20 +38,23 @@ fn has_row(table: &str, cells: &[&str]) -> bool {
 #[tokio::test]
 async fn job_runs_on_request_and_jobs_and_reminders_are_listed() {
     let cli = start(Arc::default()).await;
-    assert!(cli.run(&["graph", "--window", "100ms"]).await.out.contains("mail (event Sold)"));
-    cli.until(&["deliveries", "specials", "--kind", "job"], "nightly").await;
-    let summary = cli.until(&["deliveries"], "nightly").await;
+    assert!(cli.run(&["module", "graph", "--window", "100ms"]).await.out.contains("mail (event Sold)"));
+    cli.until(&["delivery", "list", "specials", "--kind", "job"], "nightly").await;
+    let summary = cli.until(&["delivery", "list"], "nightly").await;
     assert!(has_row(&summary, &["specials", "job", "nightly"]), "{summary}");
     assert!(has_row(&summary, &["auctions", "call", "mail", "0", "0"]), "{summary}");
     assert!(has_row(&summary, &["auctions.v1.Sold", "auctions", "mail", "auctions.v1.Mail/OnSold"]), "{summary}");
 
-    cli.run(&["deliveries", "run", "specials", "nightly"]).await.ok();
-    cli.until(&["events"], "task-done").await;
-    let listed = cli.run(&["deliveries", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
+    cli.run(&["delivery", "run", "specials", "nightly"]).await.ok();
+    cli.until(&["cluster", "log"], "task-completed").await;
+    let listed = cli.run(&["delivery", "list", "auctions", "-o", "json"]).await.ok().parse::<Value>().unwrap();
     assert_eq!(listed["deliveries"][0]["kind"], "reminder", "{listed}");
     assert!(listed["deliveries"][0]["key"].as_str().unwrap().starts_with("special-"), "{listed}");
     assert!(
-        cli.run(&["deliveries", "auctions", "--dead"]).await.ok().starts_with("found no dead letter that auctions")
+        cli.run(&["delivery", "list", "auctions", "--dead-letters"])
+            .await
+            .ok()
+            .starts_with("found no dead letter that auctions")
     );
 }
 
@@ -60,19 +63,22 @@ async fn dead_letter_is_listed_and_discarded() {
     let cli = start(Arc::new(AtomicBool::new(true))).await;
     let summary = sell_mug(&cli).await;
     assert!(has_row(&summary, &["auctions", "call", "mail", "1", "1", "-", "Unavailable:"]), "{summary}");
-    let listed = cli.run(&["deliveries", "auctions", "--dead"]).await.ok();
+    let listed = cli.run(&["delivery", "list", "auctions", "--dead-letters"]).await.ok();
     assert!(listed.contains("auctions.v1.Mail/OnSold") && listed.contains("1, dead"), "{listed}");
 
-    let error = cli.run(&["deliveries", "discard", "auctions", "--key", "cup"]).await.failed(1);
+    let error = cli.run(&["delivery", "discard", "auctions", "--key", "cup"]).await.failed(1);
     assert!(error.contains("no dead letter of auctions matches"), "{error}");
-    let discard = ["deliveries", "discard", "auctions", "--key", "mug", "--name", "Mail/OnSold", "--why", "by hand"];
+    let discard = ["delivery", "discard", "auctions", "--key", "mug", "--name", "Mail/OnSold", "--reason", "by hand"];
     assert_eq!(cli.run(&discard).await.ok(), "discarded 1 delivery\n");
-    let audit = cli.run(&["audit"]).await.ok();
+    let audit = cli.run(&["cluster", "audit"]).await.ok();
     assert!(audit.contains("deliveries-discarded") && audit.contains("by hand"), "{audit}");
     assert!(
-        cli.run(&["deliveries", "auctions", "--dead"]).await.ok().starts_with("found no dead letter that auctions")
+        cli.run(&["delivery", "list", "auctions", "--dead-letters"])
+            .await
+            .ok()
+            .starts_with("found no dead letter that auctions")
     );
-    cli.run(&["deliveries", "retry", "auctions"]).await.failed(1);
+    cli.run(&["delivery", "retry", "auctions"]).await.failed(1);
 }
 
 #[tokio::test]
@@ -80,20 +86,20 @@ async fn export_fails_until_the_pending_call_is_delivered() {
     let is_down = Arc::new(AtomicBool::new(true));
     let cli = start(Arc::clone(&is_down)).await;
     sell_mug(&cli).await;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("auctions.jsonl");
-    let export = ["entities", "export", "auctions", path.to_str().unwrap()];
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("auctions.jsonl");
+    let export = ["entity", "export", "auctions", path.to_str().unwrap()];
     let error = cli.run(&export).await.failed(1);
     assert!(error.contains("pending call") && error.contains("--leave-pending"), "{error}");
     assert!(!path.exists());
-    let forced = cli.run(&["entities", "export", "auctions", "--leave-pending"]).await;
+    let forced = cli.run(&["entity", "export", "auctions", "--leave-pending"]).await;
     assert!(
         forced.code == Some(0) && forced.out.contains("A mug") && forced.err.contains("pending call"),
         "{forced:?}"
     );
 
     is_down.store(false, Ordering::SeqCst);
-    assert_eq!(cli.run(&["deliveries", "retry", "auctions"]).await.ok(), "retrying 1 delivery\n");
+    assert_eq!(cli.run(&["delivery", "retry", "auctions"]).await.ok(), "retrying 1 delivery\n");
     let exported = async { while cli.run(&export).await.code != Some(0) {} };
     tokio::time::timeout(crate::tool::HANG, exported).await.unwrap();
     assert!(path.exists());
@@ -101,10 +107,10 @@ async fn export_fails_until_the_pending_call_is_delivered() {
 
 #[tokio::test]
 async fn export_fails_if_a_call_becomes_pending_while_it_runs() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("cart.jsonl");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("cart.jsonl");
     // The fake finds none at the first check, one with the only page, and two at the last check.
-    let error = Fake::start().await.run(&["entities", "export", "cart", path.to_str().unwrap()]).await.failed(1);
+    let error = Fake::start().await.run(&["entity", "export", "cart", path.to_str().unwrap()]).await.failed(1);
     assert!(error.contains("cart has 2 pending calls"), "{error}");
     assert!(!path.exists());
 }
@@ -112,7 +118,7 @@ async fn export_fails_if_a_call_becomes_pending_while_it_runs() {
 #[tokio::test]
 async fn store_switch_refuses_to_leave_pending_calls_behind() {
     let fake = Fake::start().await;
-    let error = fake.run(&["adopt", "--store", "9b1d"]).await.failed(1);
+    let error = fake.run(&["cluster", "adopt-store", "9b1d"]).await.failed(1);
     assert!(error.contains("20 from cart to checkout") && error.contains("--leave-pending"), "{error}");
     assert_eq!(fake.asked(), Vec::<String>::new());
 
@@ -120,7 +126,7 @@ async fn store_switch_refuses_to_leave_pending_calls_behind() {
         checkout.state_class = "durable".to_owned();
         checkout.state = "unplaced".to_owned();
     });
-    let forced = fake.run(&["adopt", "--store", "9b1d", "--leave-pending"]).await;
+    let forced = fake.run(&["cluster", "adopt-store", "9b1d", "--leave-pending"]).await;
     assert_eq!(forced.code, Some(0), "{forced:?}");
     assert!(forced.err.contains("20 from cart") && forced.err.contains("module checkout is unplaced"), "{forced:?}");
     assert_eq!(fake.asked(), ["adopt store 9b1d"]);
@@ -133,7 +139,7 @@ async fn retry_fails_if_it_has_missed_a_node_or_a_shard() {
         cart.state_class = "durable".to_owned();
         cart.state = "degraded".to_owned();
     });
-    let ran = fake.run(&["deliveries", "retry", "cart"]).await;
+    let ran = fake.run(&["delivery", "retry", "cart"]).await;
     assert_eq!(ran.out, "retrying 2 deliveries\n");
     let error = ran.failed(1);
     assert!(error.contains("node-3: the node is dead") && error.contains("module cart is degraded"), "{error}");

@@ -216,8 +216,17 @@ async fn dev_skips_used_ports_and_reuses_earlier_data() {
     // No other test has ports here.
     let base = 19_500;
     let _taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
-    let args =
-        ["dev", "--plain", "--nodes", "1", "--dir", data.to_str().unwrap(), "--base-port", &base.to_string(), &program];
+    let args = [
+        "dev",
+        "--insecure",
+        "--nodes",
+        "1",
+        "--dir",
+        data.to_str().unwrap(),
+        "--base-port",
+        &base.to_string(),
+        &program,
+    ];
     // Nobody types, from the start.
     let mut child = outpost(&args).env("OUTPOST_CONTEXTS", dir.path().join("contexts.toml")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -250,7 +259,7 @@ async fn watcher_quits_although_no_build_has_succeeded() {
     let manifest = "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]";
     fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
     fs::write(project.path().join("main.rs"), "broken").unwrap();
-    let mut command = outpost(&["dev", "--watch", "--plain"]);
+    let mut command = outpost(&["dev", "--watch", "--insecure"]);
     let mut child = command.current_dir(&project).env_remove("CARGO_TARGET_DIR").stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"q\n").await.unwrap();
     let ran = ran(child).await;
@@ -272,7 +281,7 @@ async fn watcher_builds_after_each_edit_and_outlasts_a_build_that_fails() {
     write("Cargo.toml", "package = { name = 'app', edition = '2024' }\nbin = [{ name = 'app', path = 'main.rs' }]");
     write("main.rs", "fn main() { broken }");
     write("page.txt", "first");
-    let mut command = outpost(&["dev", "--watch", "--plain", "--nodes", "1", "--base-port", BASE]);
+    let mut command = outpost(&["dev", "--watch", "--insecure", "--nodes", "1", "--base-port", BASE]);
     command.current_dir(&project).env_remove("CARGO_TARGET_DIR").env_remove("RUSTC_WORKSPACE_WRAPPER");
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();

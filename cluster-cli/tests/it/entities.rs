@@ -1,4 +1,4 @@
-//! `outpost entities` against the charges of the example shop.
+//! `outpost entity` against the charges of the example shop.
 
 use crate::cli::Shop;
 
@@ -11,30 +11,30 @@ async fn export_leads_to_another_store_and_a_bad_line_imports_nothing() {
     for key in ["a", "b", "c"] {
         source.run(&["call", "--internal", "Payment/Charge", &CHARGE.replace("KEY", key)]).await.ok();
     }
-    let listed = source.run(&["entities", "list", "payment", "--limit", "2"]).await.ok();
+    let listed = source.run(&["entity", "list", "payment", "--limit", "2"]).await.ok();
     assert!(listed.contains("2 of 3; the next ones: --after"), "{listed}");
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("payment.jsonl");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("payment.jsonl");
     let file = path.to_str().unwrap();
-    source.run(&["entities", "export", "payment", file]).await.ok();
+    source.run(&["entity", "export", "payment", file]).await.ok();
     let exported = std::fs::read_to_string(&path).unwrap();
 
     std::fs::write(&path, exported.clone() + r#"{"key": "x", "version": 1, "state": {"colour": 1}}"#).unwrap();
-    let refused = target.run(&["entities", "import", "payment", file]).await;
+    let refused = target.run(&["entity", "import", "payment", file]).await;
     assert!(refused.code == Some(1) && refused.err.contains(r#"entity "x""#), "{refused:?}");
-    assert_eq!(target.run(&["entities", "list", "payment"]).await.ok(), "there is no entity\n");
+    assert_eq!(target.run(&["entity", "list", "payment"]).await.ok(), "there is no entity\n");
 
     std::fs::write(&path, &exported).unwrap();
-    assert_eq!(target.run(&["entities", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
+    assert_eq!(target.run(&["entity", "import", "payment", file]).await.ok(), "imported 3 entities into payment\n");
     let key = exported.split('"').nth(3).unwrap();
     let refund = format!(r#"{{"chargeId": "{key}"}}"#);
     target.run(&["call", "--internal", "Payment/Refund", &refund]).await.ok();
-    assert!(target.run(&["entities", "import", "payment", file]).await.ok().contains("3 existed"));
-    assert!(target.run(&["entities", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
+    assert!(target.run(&["entity", "import", "payment", file]).await.ok().contains("3 existed"));
+    assert!(target.run(&["entity", "get", "payment", key]).await.ok().contains(r#""refunded":true"#));
 
-    target.run(&["entities", "delete", "payment", key]).await.ok();
-    assert_eq!(target.run(&["entities", "get", "payment", key]).await.code, Some(1));
+    target.run(&["entity", "delete", "payment", key]).await.ok();
+    assert_eq!(target.run(&["entity", "get", "payment", key]).await.code, Some(1));
     let gone = target.run(&["call", "--internal", "Payment/Refund", &refund]).await;
     assert!(gone.err.contains("there is no charge"), "the owner's memory follows: {gone:?}");
-    assert!(target.run(&["entities", "list", "cart"]).await.err.contains("has no entities in the store"));
+    assert!(target.run(&["entity", "list", "cart"]).await.err.contains("has no entities in the store"));
 }

@@ -7,9 +7,10 @@ use outpost_proto::{
     admin::v1::{
         self, AbortMoveRequest, ApplyRequest, AuditEntry, AuditRequest, AuditResponse, Changed, Cluster, ClusterModule,
         ClusterNode, CordonRequest, DescribeRequest, DescribeResponse, DrainRequest, Event, EventsRequest,
-        ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest, HistoryResponse, ModuleHost, ModulePin,
-        MoveRequest, Movement, NodeVerdict, PinRequest, PlacementVersion, PlanRequest, PlanResponse, PlannedChange,
-        RollbackRequest, ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest, Voter, WatchRequest,
+        ExplainRequest, ExplainResponse, HistoryRequest, HistoryResponse, ModuleHost, ModulePin, MoveRequest,
+        MoveStatus, NodeVerdict, PinRequest, PlacementVersion, PlanRequest, PlanResponse, PlannedChange,
+        RemoveNodeRequest, RollbackRequest, ScaleRequest, SetVotersRequest, TreeRequest, TreeResponse, UnpinRequest,
+        Voter, WatchRequest,
         admin_server::{Admin, AdminServer},
     },
     audit,
@@ -84,7 +85,7 @@ impl Fake {
     /// The move of a module gets to a phase, with so many bytes of state.
     pub(crate) fn phase(&self, name: &str, phase: &str, bytes: u64) {
         self.change_module(name, |module| {
-            let movement = module.movement.as_mut().unwrap();
+            let movement = module.active_move.as_mut().unwrap();
             phase.clone_into(&mut movement.phase);
             movement.bytes = bytes;
         });
@@ -227,19 +228,19 @@ fn module<'a>(cluster: &'a mut Cluster, name: &str) -> &'a mut ClusterModule {
 }
 
 /// What the entry at `cluster.index` does.
-pub(crate) fn begin_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) {
+pub(crate) fn start_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) {
     let id = cluster.index;
     let module = module(cluster, name);
     module.state = "moving".to_owned();
     module.moving_to = to.to_owned();
-    module.movement = Some(Movement {
+    module.active_move = Some(MoveStatus {
         id,
         from: module.hosts[0].node.clone(),
         to: to.to_owned(),
         phase: "starting".to_owned(),
-        begun_ms: 1_700_000_000_000,
-        by: by.to_owned(),
-        ..Movement::default()
+        started_ms: 1_700_000_000_000,
+        author: by.to_owned(),
+        ..MoveStatus::default()
     });
 }
 
@@ -247,7 +248,7 @@ pub(crate) fn begin_move(cluster: &mut Cluster, name: &str, to: &str, by: &str) 
 pub(crate) fn end_move(module: &mut ClusterModule) {
     module.state = "serving".to_owned();
     module.moving_to = String::new();
-    module.movement = None;
+    module.active_move = None;
 }
 
 #[tonic::async_trait]
@@ -319,7 +320,7 @@ impl Admin for Operators {
         let entry = AuditEntry {
             index: 7,
             at_ms: 1_700_000_000_000,
-            by: "ada".to_owned(),
+            author: "ada".to_owned(),
             from: "127.0.0.1:5 at node-1".to_owned(),
             kind: "node-cordoned".to_owned(),
             text: "node-2 gets nothing new".to_owned(),
@@ -397,7 +398,7 @@ impl Admin for Operators {
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<Changed>, Status> {
-        let ApplyRequest { document, check_index, by, why } = request.into_inner();
+        let ApplyRequest { document, check_index, author: by, reason: why } = request.into_inner();
         self.check(check_index)?;
         self.log(format!("apply by {by}: {why}"));
         if document.unwrap().text.trim().is_empty() {
@@ -410,15 +411,15 @@ impl Admin for Operators {
         let version = |version| PlacementVersion {
             version,
             at_ms: 1_700_000_000_000,
-            by: "ada@desk".to_owned(),
-            why: format!("reason {version}"),
+            author: "ada@desk".to_owned(),
+            reason: format!("reason {version}"),
             document: format!("# version {version}\n"),
         };
         Ok(Response::new(HistoryResponse { versions: vec![version(4), version(3)] }))
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<Changed>, Status> {
-        let RollbackRequest { version, check_index, by, why } = request.into_inner();
+        let RollbackRequest { version, check_index, author: by, reason: why } = request.into_inner();
         self.check(check_index)?;
         self.log(format!("rollback to {version} by {by}: {why}"));
         self.commit(|cluster| cluster.placement += 1)
@@ -453,12 +454,13 @@ impl Admin for Operators {
     }
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
-        let MoveRequest { module: name, node, check_index, lose_state, by, .. } = request.into_inner();
+        let MoveRequest { module: name, node, check_index, discard_state: lose_state, author: by, .. } =
+            request.into_inner();
         let now = self.module(&name);
         if check_index.is_some_and(|index| index != now.index) {
             return Err(Status::aborted(format!("{name} is at index {}", now.index)));
         }
-        if let Some(movement) = now.movement {
+        if let Some(movement) = now.active_move {
             // The one that is under way, for whoever asks again.
             if movement.to == node {
                 let placement = self.cluster.borrow().placement;
@@ -470,12 +472,12 @@ impl Admin for Operators {
             return self.already();
         }
         self.log(format!("move {name} to {node} by {by}, lose_state {lose_state}"));
-        self.commit(|cluster| begin_move(cluster, &name, &node, &by))
+        self.commit(|cluster| start_move(cluster, &name, &node, &by))
     }
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
-        let AbortMoveRequest { module: name, move_id, by, why } = request.into_inner();
-        let Some(movement) = self.module(&name).movement else {
+        let AbortMoveRequest { module: name, move_id, author: by, reason: why } = request.into_inner();
+        let Some(movement) = self.module(&name).active_move else {
             return Err(Status::failed_precondition("no move of it is under way"));
         };
         if move_id != 0 && move_id != movement.id {
@@ -486,7 +488,7 @@ impl Admin for Operators {
     }
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
-        let DrainRequest { node, by, why, lose_state } = request.into_inner();
+        let DrainRequest { node, author: by, reason: why, discard_state: lose_state } = request.into_inner();
         if self.cluster.borrow().nodes.iter().any(|it| it.name == node && it.drained) {
             return self.already();
         }
@@ -507,15 +509,15 @@ impl Admin for Operators {
         })
     }
 
-    async fn forget(&self, request: Request<ForgetRequest>) -> Result<Response<Changed>, Status> {
-        let ForgetRequest { node, .. } = request.into_inner();
+    async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Changed>, Status> {
+        let RemoveNodeRequest { node, .. } = request.into_inner();
         self.commit(|cluster| cluster.nodes.retain(|it| it.name != node))
     }
 
     async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
         let SetVotersRequest { count, .. } = request.into_inner();
         self.commit(|cluster| {
-            cluster.voters_set = count;
+            cluster.desired_voters = count;
             if count > 0 {
                 cluster.voters.truncate(usize::try_from(count).unwrap());
             }

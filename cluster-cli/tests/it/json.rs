@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use outpost::{Node, Sources};
+use outpost::{ConfigSources, Node};
 use outpost_tests::{Obedient, library};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -13,7 +13,7 @@ use crate::tool::{HANG, Ran, outpost, ran};
 
 /// Starts a node whose method `Library/Get` answers with the bytes of its request.
 async fn start() -> Node {
-    library::app(Obedient::default()).start(&Sources::on_free_ports()).await.unwrap()
+    library::app(Obedient::default()).start(&ConfigSources::on_free_ports()).await.unwrap()
 }
 
 async fn by_tool(ingress: SocketAddr, json: &str) -> Ran {
@@ -51,9 +51,9 @@ async fn tool_and_ingress_answer_with_the_same_json() {
         {"int32":"1.0","int64":"1e3","uint32":"-0"} => {"int32":1,"int64":"1000"}
         {"color":1.0,"nothing":0} => {"color":"RED","nothing":null}
         {"values":null} => {}"#;
-    for (json, answer) in rows(table) {
-        assert_eq!(by_ingress(node.ingress_address(), json).await, (200, answer.to_owned()), "{json}");
-        assert_eq!(by_tool(node.ingress_address(), json).await.ok().trim_end(), answer, "{json}");
+    for (json, response) in rows(table) {
+        assert_eq!(by_ingress(node.ingress_address(), json).await, (200, response.to_owned()), "{json}");
+        assert_eq!(by_tool(node.ingress_address(), json).await.ok().trim_end(), response, "{json}");
     }
 }
 

@@ -1,6 +1,6 @@
-//! `graph` and the dashboard's server, against real nodes. `tests/dashboard.py` has the pages.
+//! `module graph` and the dashboard's server, against real nodes. `tests/e2e/dashboard.py` has the pages.
 
-use outpost::Sources;
+use outpost::ConfigSources;
 use shop::v1::{Review, ReviewsHandle, UploadRequest};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -14,17 +14,17 @@ use crate::{
 
 #[tokio::test]
 async fn graph_shows_whether_calls_cross_between_nodes() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let sources = |name| {
-        Sources::on_free_ports()
-            .set("store.url", &format!("sqlite:{}/store.db", folder.path().display()))
+        ConfigSources::on_free_ports()
+            .set("store.url", &format!("sqlite:{}/store.db", dir.path().display()))
             .set("node.name", name)
-            .set("cluster.max_rebalancing", "0")
+            .set("cluster.max_rebalance_moves", "0")
             .set("cluster.gossip_interval", "100ms")
     };
     let shop = Shop { node: shop::app().start(&sources("a")).await.unwrap() };
     let apply = async |text: &str| {
-        let ran = shop.run_with_stdin(&["apply", "-", "--format", "toml"], text).await;
+        let ran = shop.run_with_stdin(&["placement", "apply", "-", "--format", "toml"], text).await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
     };
     apply("module.catalog.replicas = 1\nmodule.recommendations.replicas = 1").await;
@@ -44,10 +44,10 @@ async fn graph_shows_whether_calls_cross_between_nodes() {
         }
     };
     let looks = async {
-        let graph = ["graph", "--who-calls", "catalog", "--window", "200ms", "-o", "mermaid"];
+        let graph = ["module", "graph", "--callers-of", "catalog", "--window", "200ms", "-o", "mermaid"];
         shop.until(&graph, "m_reviews ==>|").await;
-        assert_eq!(shop.run(&["modules", "--where", "catalog"]).await.ok(), "a\n");
-        assert!(shop.run(&["apply", "-", "--format", "toml"]).await.failed(2).contains("stdin is empty"));
+        assert_eq!(shop.run(&["module", "hosts", "catalog"]).await.ok(), "a\n");
+        assert!(shop.run(&["placement", "apply", "-", "--format", "toml"]).await.failed(2).contains("stdin is empty"));
         apply("module.catalog.replicas = 'every'\nmodule.recommendations.replicas = 1").await;
         shop.until(&graph, "m_reviews -->|").await;
     };
@@ -59,8 +59,8 @@ async fn graph_shows_whether_calls_cross_between_nodes() {
 
 #[tokio::test]
 async fn dashboard_needs_its_key_and_has_the_rights_of_its_operator() {
-    let folder = tempfile::tempdir().unwrap();
-    let (shop, token, _) = with_token(folder.path(), "read", &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (shop, token, _) = with_token(dir.path(), "read", &[]).await;
     assert!(shop.run(&["dashboard", "--no-open"]).await.failed(1).contains("UNAUTHENTICATED"));
     let mut dashboard = shop.command(&["dashboard", "--no-open", "--token-file", &token]).spawn().unwrap();
     let url = line_with(&mut BufReader::new(dashboard.stdout.take().unwrap()).lines(), "http://127.0.0.1:").await;
@@ -75,12 +75,15 @@ async fn dashboard_needs_its_key_and_has_the_rights_of_its_operator() {
         ("POST /api/move/cart/a", key, 502, "PERMISSION_DENIED"),
     ] {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let mut answer = String::new();
+        let mut response = String::new();
         stream
             .write_all(format!("{request} HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").as_bytes())
             .await
             .unwrap();
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with(&format!("HTTP/1.0 {status}")) && answer.contains(part), "{request}: {answer}");
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(
+            response.starts_with(&format!("HTTP/1.0 {status}")) && response.contains(part),
+            "{request}: {response}"
+        );
     }
 }

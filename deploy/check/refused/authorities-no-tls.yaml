@@ -1,2 +1,2 @@
-# refused: ingress.tls.clientAuthorities needs TLS: set ingress.tls.secretName
-ingress: {plaintext: true, tls: {secretName: "", clientAuthorities: {secretName: c}}}
+# refused: ingress.tls.clientCA needs TLS: set ingress.tls.secretName
+ingress: {plaintext: true, tls: {secretName: "", clientCA: {secretName: c}}}

@@ -1,2 +1,2 @@
-# refused: set ingress.tls.clientAuthorities.secretName, a Secret
-ingress: {tls: {clientAuthorities: {required: true}}}
+# refused: set ingress.tls.clientCA.secretName, a Secret
+ingress: {tls: {clientCA: {required: true}}}

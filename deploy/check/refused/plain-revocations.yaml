@@ -1,2 +1,2 @@
-# refused: trust.revocations needs trust.mode secret or csi
-trust: {mode: none, revocations: {secretName: a}}
+# refused: trust.crl needs trust.mode secret or csi
+trust: {mode: none, crl: {secretName: a}}

@@ -1,2 +1,2 @@
-# refused: at '/callers/policy/orders/clients/0': 'everyone' does not match pattern
-callers: {policy: {orders: {clients: [everyone]}}}
+# refused: at '/auth/policy/orders/clients/0': 'everyone' does not match pattern
+auth: {policy: {orders: {clients: [everyone]}}}

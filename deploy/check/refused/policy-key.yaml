@@ -1,2 +1,2 @@
 # refused: additional properties 'client' not allowed
-callers: {policy: {orders: {client: []}}}
+auth: {policy: {orders: {client: []}}}

@@ -1,2 +1,2 @@
 # refused: invalid propertyName 'Refund'
-callers: {policy: {orders: {methods: {Refund: {clients: []}}}}}
+auth: {policy: {orders: {methods: {Refund: {clients: []}}}}}

@@ -1,2 +1,2 @@
 # refused: module `orders` names `certificate`, and clients are asked for no certificate
-callers: {policy: {catalog: {clients: [anyone]}, orders: {clients: [certificate]}}}
+auth: {policy: {catalog: {clients: [anyone]}, orders: {clients: [certificate]}}}

@@ -1,2 +1,2 @@
 # refused: module `orders` names `token:alice`, and no token is believed
-callers: {policy: {orders: {clients: ["token:alice"]}}}
+auth: {policy: {orders: {clients: ["token:alice"]}}}

@@ -1,2 +1,2 @@
-# refused: ingress.tls.clientRevocations needs ingress.tls.clientAuthorities
-ingress: {tls: {clientRevocations: {secretName: a}}}
+# refused: ingress.tls.clientCRL needs ingress.tls.clientCA
+ingress: {tls: {clientCRL: {secretName: a}}}

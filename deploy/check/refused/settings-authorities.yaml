@@ -1,2 +1,2 @@
-# refused: for clients' certificates ingress.tls.clientAuthorities
-settings: {ingress: {tls: {client_authorities: /a}}}
+# refused: for clients' certificates ingress.tls.clientCA
+settings: {ingress: {tls: {client_ca: /a}}}

@@ -1,2 +1,2 @@
-# refused: set trust.revocations of the chart
-settings: {trust: {revocations: /a}}
+# refused: set trust.crl of the chart
+settings: {trust: {crl: /a}}

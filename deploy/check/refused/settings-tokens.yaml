@@ -1,2 +1,2 @@
-# refused: settings.callers.tokens.scopes_claim is not to be set here: set callers.tokens.scopesClaim
-settings: {callers: {tokens: {scopes_claim: scp}}}
+# refused: settings.auth.jwt.scopes_claim is not to be set here: set auth.jwt.scopesClaim
+settings: {auth: {jwt: {scopes_claim: scp}}}

@@ -1,2 +1,2 @@
-# refused: callers.tokens.audiences is missing
-callers: {tokens: {issuer: "https://id.example.org", keys: {configMapName: k}}}
+# refused: auth.jwt.audiences is missing
+auth: {jwt: {issuer: "https://id.example.org", keys: {configMapName: k}}}

@@ -1,2 +1,2 @@
-# refused: callers.tokens.issuer is missing
-callers: {tokens: {audiences: [shop], keys: {configMapName: k}}}
+# refused: auth.jwt.issuer is missing
+auth: {jwt: {audiences: [shop], keys: {configMapName: k}}}

@@ -1,2 +1,2 @@
 # refused: kubectl create configmap shop-issuer -n prod --from-file=keys.json=keys.json
-callers: {tokens: {issuer: "https://id.example.org", audiences: [shop]}}
+auth: {jwt: {issuer: "https://id.example.org", audiences: [shop]}}

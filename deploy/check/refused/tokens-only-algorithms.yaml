@@ -1,2 +1,2 @@
-# refused: callers.tokens.issuer is missing
-callers: {tokens: {algorithms: [ES256]}}
+# refused: auth.jwt.issuer is missing
+auth: {jwt: {algorithms: [ES256]}}

@@ -1,2 +1,2 @@
-# refused: at '/callers/tokens/algorithms/0': value must be one of 'ES256'
-callers: {tokens: {algorithms: [HS256]}}
+# refused: at '/auth/jwt/algorithms/0': value must be one of 'ES256'
+auth: {jwt: {algorithms: [HS256]}}

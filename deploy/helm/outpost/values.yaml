@@ -13,7 +13,7 @@ image:
   pullPolicy: IfNotPresent
 
 # The image of the operator's tool, for the placement job and `helm test`.
-tool:
+cli:
   image:
     repository: ""
     tag: ""
@@ -53,7 +53,7 @@ updateStrategy:
   type: RollingUpdate
 
 # Other settings of the node, as in outpost.toml. A key that a value of the chart sets is refused.
-#   settings: {cluster: {lease: 8s}, log: {format: json}, modules: {cart: {max_carts: 100}}}
+#   settings: {cluster: {lease_duration: 8s}, log: {format: json}, modules: {cart: {max_carts: 100}}}
 settings: {}
 # Whether a change of `settings` restarts the pods, one after the other. A node reads them only when it starts.
 rollOnSettingsChange: true
@@ -82,9 +82,9 @@ trust:
     key: gossip.keys
   # The lists of revoked certificates: a key of a Secret, in PEM, as `outpost ca revoke` makes one. Followed without a restart.
   # Empty: nothing is revoked.
-  revocations:
+  crl:
     secretName: ""
-    key: revocations.pem
+    key: crl.pem
 
 # Who may do what: `admin.operators`. Taken up without a restart. Empty: every operator's certificate is good for everything.
 #   operators: {deploy: {scope: admin}, alice: {scope: operate, modules: [cart]}}
@@ -104,26 +104,26 @@ ingress:
     secretName: ""
     # Who may sign clients' certificates: a key of a Secret, in PEM. Followed without a restart. Empty: clients are asked
     # for none.
-    clientAuthorities:
+    clientCA:
       secretName: ""
       key: ca.crt
       # Whether clients have to show a certificate: without one, there is no connection.
       required: false
     # The lists of revoked certificates of clients: a key of a Secret, in PEM. Followed without a restart. Empty: nothing is
     # revoked.
-    clientRevocations:
+    clientCRL:
       secretName: ""
-      key: revocations.pem
+      key: crl.pem
 
 # Which clients, and which modules, may call what.
-callers:
+auth:
   # enforce: what is forbidden is refused; audit: it is served, and told in the log.
   mode: enforce
-  # `callers.policy`. Taken up without a restart; only the first one, and the last, restart the pods.
+  # `auth.policy`. Taken up without a restart; only the first one, and the last, restart the pods.
   #   policy: {orders: {clients: [token], modules: [checkout]}}
   policy: {}
   # Whose tokens (JSON Web Tokens) are believed. Empty: tokens are the modules' to read.
-  tokens:
+  jwt:
     # The claim `iss`.
     issuer: ""
     # One of them has to be in the claim `aud`.
@@ -176,7 +176,7 @@ store:
   secretName: ""
   key: url
   # A Secret whose key has the authority of the server's certificate. Add sslrootcert=/etc/outpost/store/ca.crt to the URL.
-  authorities:
+  ca:
     secretName: ""
     key: ca.crt
 
@@ -205,13 +205,13 @@ placement:
   # As in a placement document: {module: {catalog: {kind: replicated, replicas: 3}}}
   document: {}
   # For the history. Empty: the release and its revision.
-  why: ""
+  reason: ""
   # How long the job waits until all modules are where they should be.
   timeoutSeconds: 120
   # How long the job may take, with all its attempts.
   deadlineSeconds: 280
   # How often it is tried again, for as long as no node answers yet. A document that is refused is not tried again.
-  attempts: 20
+  backoffLimit: 20
   resources:
     requests: {cpu: 10m, memory: 16Mi}
     limits: {memory: 64Mi}

@@ -16,7 +16,7 @@ data:
     node = "shop-nodes:7001"
     certificate = "/etc/outpost/operator/deploy.pem"
     key = "/etc/outpost/operator/deploy.key"
-    authorities = "/etc/outpost/operator/ca.pem"
+    ca = "/etc/outpost/operator/ca.pem"
 
 ---
 apiVersion: v1
@@ -92,11 +92,12 @@ spec:
             - name: OUTPOST_CONTEXTS
               value: /etc/outpost/contexts/contexts.toml
           args:
+            - placement
             - apply
             - /etc/outpost/placement/placement.json
             - --timeout=120s
-            - --by=deploy
-            - --why=kubectl apply
+            - --author=deploy
+            - --reason=kubectl apply
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             limits:

@@ -1,9 +1,9 @@
 # What the placement's job is rendered from, together with ../values.yaml.
-tool: {image: {repository: registry.example.org/outpost, tag: 0.1.0}}
+cli: {image: {repository: registry.example.org/outpost, tag: 0.1.0}}
 operator: {name: deploy, secretName: shop-deploy}
 placement:
   enabled: true
-  why: kubectl apply
+  reason: kubectl apply
   document:
     module:
       catalog: {kind: replicated, replicas: 3, spread: zone}

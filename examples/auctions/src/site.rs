@@ -37,7 +37,7 @@ struct Site {
     bank: Option<Webhook>,
 }
 
-type Answer<T> = Result<T, Response<String>>;
+type HandlerResult<T> = Result<T, Response<String>>;
 
 pub(crate) async fn new(
     settings: Config<Settings>,
@@ -59,7 +59,7 @@ pub(crate) async fn new(
 #[template(path = "lot.html")]
 struct Page(Lot);
 
-async fn page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> Answer<Html<String>> {
+async fn page(State(site): State<Arc<Site>>, Path(id): Path<String>) -> HandlerResult<Html<String>> {
     let lot = site.auctions.get(LotId { id }).await.map_err(error)?.into_inner();
     Page(lot).render().map(Html).map_err(|failure| error(Status::from_error(failure.into())))
 }
@@ -70,7 +70,11 @@ struct Offer {
     cents: u64,
 }
 
-async fn bid(State(site): State<Arc<Site>>, Path(id): Path<String>, Form(offer): Form<Offer>) -> Answer<StatusCode> {
+async fn bid(
+    State(site): State<Arc<Site>>,
+    Path(id): Path<String>,
+    Form(offer): Form<Offer>,
+) -> HandlerResult<StatusCode> {
     site.auctions.bid(BidRequest { id, bidder: offer.bidder, cents: offer.cents }).await.map_err(error)?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -94,7 +98,7 @@ struct Paid {
 }
 
 /// Takes a payment, which is signed as <https://www.standardwebhooks.com> says.
-async fn paid(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> Answer<StatusCode> {
+async fn paid(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> HandlerResult<StatusCode> {
     if site.bank.as_ref().is_none_or(|bank| bank.verify(&body, &headers).is_err()) {
         return Ok(StatusCode::UNAUTHORIZED);
     }

@@ -113,8 +113,8 @@ async fn send(cluster: &TestCluster, head: &str, body: &str) -> Lines<BufReader<
     BufReader::new(site).lines()
 }
 
-async fn expect(answer: &mut Lines<BufReader<TcpStream>>, part: &str) {
-    within(part, async { while !answer.next_line().await.unwrap().unwrap().contains(part) {} }).await;
+async fn expect(response: &mut Lines<BufReader<TcpStream>>, part: &str) {
+    within(part, async { while !response.next_line().await.unwrap().unwrap().contains(part) {} }).await;
 }
 
 #[tokio::test]

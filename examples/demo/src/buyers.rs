@@ -32,7 +32,7 @@ use crate::{
 /// The deadline of a buyer's call.
 const DEADLINE: Duration = Duration::from_secs(15);
 /// The largest number of buyers that wait at the same time. No new buyer starts while there are so many.
-const MOST: usize = 2_000;
+const MAX_BUYERS: usize = 2_000;
 
 /// The tally, which buyers write and the screen reads.
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ impl Buyers {
             for number in 0_u64.. {
                 ticks.tick().await;
                 while buyers.try_join_next().is_some() {}
-                if buyers.len() < MOST {
+                if buyers.len() < MAX_BUYERS {
                     let shop = Arc::clone(&shop);
                     buyers.spawn(async move { shop.order(number).await });
                 }
@@ -138,7 +138,7 @@ impl Shop {
                 let mut acknowledged = self.record.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
                 acknowledged.extend(placed.order.map(|order| order.id));
             }
-            Err(status) if is_answer(&status) => self.record.tally().cart_lost(),
+            Err(status) if is_response(&status) => self.record.tally().cart_lost(),
             Err(_) => {}
         }
     }
@@ -187,16 +187,16 @@ fn was_not_sent(status: &Status) -> bool {
 }
 
 /// Returns whether the module itself refused the call, because the cart is empty.
-fn is_answer(status: &Status) -> bool {
+fn is_response(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && !status.metadata().contains_key(metadata::OUTCOME)
 }
 
 fn outcome<T>(result: &Result<T, Status>) -> Outcome {
-    let Err(status) = result else { return Outcome::Answered };
+    let Err(status) = result else { return Outcome::Responded };
     let told = status.metadata().get(metadata::OUTCOME).and_then(|outcome| outcome.to_str().ok());
     match told {
         Some("not-executed") => Outcome::NotExecuted,
-        None if is_answer(status) => Outcome::Answered,
+        None if is_response(status) => Outcome::Responded,
         None if was_not_sent(status) => Outcome::NotExecuted,
         _ => Outcome::Unknown,
     }
@@ -214,10 +214,10 @@ mod tests {
 
     #[test]
     fn failed_call_is_counted_by_its_outcome_metadata() {
-        assert_eq!(outcome(&Ok(())), Outcome::Answered);
+        assert_eq!(outcome(&Ok(())), Outcome::Responded);
         assert_eq!(outcome::<()>(&Err(marked("not-executed"))), Outcome::NotExecuted);
         assert_eq!(outcome::<()>(&Err(marked("unknown"))), Outcome::Unknown);
-        assert_eq!(outcome::<()>(&Err(Status::failed_precondition("the cart is empty"))), Outcome::Answered);
+        assert_eq!(outcome::<()>(&Err(Status::failed_precondition("the cart is empty"))), Outcome::Responded);
         assert_eq!(outcome::<()>(&Err(Status::internal(""))), Outcome::Unknown);
     }
 

@@ -122,7 +122,7 @@ impl Operator {
         let (module, from, to) = next_move(&self.view.borrow(), self.taken).ok_or(DemoError::NothingToMove)?;
         let began = Instant::now();
         let request =
-            MoveRequest { module: module.clone(), node: to.clone(), by: "demo".to_owned(), ..Default::default() };
+            MoveRequest { module: module.clone(), node: to.clone(), author: "demo".to_owned(), ..Default::default() };
         let at = self.nodes.all()[0].operators();
         AdminClient::new(connect(at))
             .r#move(request)

@@ -56,7 +56,7 @@ as it was told; 2 wrong arguments; 130 ended by Ctrl-C";
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
     #[error("can't make a folder for the nodes' data: {0}")]
-    Folder(io::Error),
+    TempDir(io::Error),
     #[error("no free ports are left between 7000 and 30000")]
     NoPorts,
     #[error("can't start {node}: {error}")]

@@ -64,16 +64,16 @@ impl Node {
 #[derive(Debug)]
 pub(crate) struct Nodes {
     all: Vec<Node>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Nodes {
     /// Starts the nodes, and does not wait until they serve.
     pub(crate) fn start() -> Result<Self, DemoError> {
-        let folder = tempfile::Builder::new().prefix("outpost-demo-").tempdir().map_err(DemoError::Folder)?;
+        let dir = tempfile::Builder::new().prefix("outpost-demo-").tempdir().map_err(DemoError::TempDir)?;
         let ports = free_ports().ok_or(DemoError::NoPorts)?;
         let node = |(index, port)| Node { name: format!("node-{}", index + 1), port, process: None };
-        let mut nodes = Self { all: ports.into_iter().enumerate().map(node).collect(), folder };
+        let mut nodes = Self { all: ports.into_iter().enumerate().map(node).collect(), dir };
         for index in 0..nodes.all.len() {
             nodes.start_one(index)?;
         }
@@ -84,8 +84,8 @@ impl Nodes {
         &self.all
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub(crate) fn index(&self, name: &str) -> Option<usize> {
@@ -105,21 +105,21 @@ impl Nodes {
         let log = File::options().create(true).append(true).open(self.log(&node.name))?;
         let quoted = |texts: Vec<String>| format!("[\"{}\"]", texts.join("\",\""));
         let mut command = Command::new(env::current_exe()?);
-        command.arg(NODE).current_dir(self.folder());
+        command.arg(NODE).current_dir(self.dir());
         command.args(["--listen", &node.clients().to_string(), "--admin-listen", &node.operators().to_string()]);
         for setting in [
             format!("node.name={}", node.name),
-            format!("node.data_dir={}", self.folder().join(&node.name).display()),
+            format!("node.data_dir={}", self.dir().join(&node.name).display()),
             format!("cluster.listen={}", node.cluster()),
             format!("cluster.seeds={}", quoted(self.all.iter().map(|node| node.cluster().to_string()).collect())),
             format!("cluster.initial_voters={}", quoted(self.all.iter().map(|node| node.name.clone()).collect())),
             // The default of 8 seconds is for networks that fail; here it would only make a crash longer to watch.
-            "cluster.lease=2s".to_owned(),
+            "cluster.lease_duration=2s".to_owned(),
             // An order takes half a minute, so that there is time to press keys while its page is open.
             "modules.orders.step_ms=8000".to_owned(),
             // The shop's README signs with this secret. The nodes listen on loopback only.
             "modules.storefront.carrier_secret=whsec_ZGVtbw==".to_owned(),
-            format!("store.url=sqlite:{}", self.folder().join("store.db").display()),
+            format!("store.url=sqlite:{}", self.dir().join("store.db").display()),
         ] {
             command.args(["--set", &setting]);
         }
@@ -134,7 +134,7 @@ impl Nodes {
     }
 
     fn log(&self, node: &str) -> PathBuf {
-        self.folder().join(format!("{node}.log"))
+        self.dir().join(format!("{node}.log"))
     }
 
     /// Returns a pattern that matches the log files, as a shell reads it.
@@ -188,8 +188,8 @@ impl Nodes {
 
     /// Keeps the folder after the end, and returns its path.
     pub(crate) fn keep(&mut self) -> PathBuf {
-        self.folder.disable_cleanup(true);
-        self.folder().to_owned()
+        self.dir.disable_cleanup(true);
+        self.dir().to_owned()
     }
 }
 

@@ -150,7 +150,7 @@ mod tests {
             ..Default::default()
         };
         let pace = Pace { rate: 100, p50: Duration::from_millis(4), p99: Duration::from_millis(1234) };
-        let counts = Counts { orders: 5, answered: 10, ..Default::default() };
+        let counts = Counts { orders: 5, responded: 10, ..Default::default() };
         let lines = Picture { cluster, counts, pace, ..Default::default() }.lines();
         assert_eq!(
             lines[3..9],

@@ -16,7 +16,7 @@ const WAITED: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The module answered.
-    Answered,
+    Responded,
     /// The call failed, and the module has not run.
     NotExecuted,
     /// The call failed, and the module may have run.
@@ -29,7 +29,7 @@ pub(crate) struct Counts {
     pub(crate) orders: u64,
     /// Orders that were refused because a crash had emptied the cart.
     pub(crate) lost_carts: u64,
-    pub(crate) answered: u64,
+    pub(crate) responded: u64,
     /// Answered calls that took half a second or longer.
     pub(crate) waited: u64,
     pub(crate) not_executed: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Counts {
 
 impl Counts {
     pub(crate) fn calls(self) -> u64 {
-        self.answered + self.failed()
+        self.responded + self.failed()
     }
 
     pub(crate) fn failed(self) -> u64 {
@@ -55,7 +55,7 @@ impl Counts {
         Self {
             orders: self.orders - earlier.orders,
             lost_carts: self.lost_carts - earlier.lost_carts,
-            answered: self.answered - earlier.answered,
+            responded: self.responded - earlier.responded,
             waited: self.waited - earlier.waited,
             not_executed: self.not_executed - earlier.not_executed,
             unknown: self.unknown - earlier.unknown,
@@ -93,8 +93,8 @@ impl Tally {
     pub(crate) fn end(&mut self, call: u64, now: Instant, took: Duration, outcome: Outcome) {
         self.under_way.remove(&call);
         match outcome {
-            Outcome::Answered => {
-                self.counts.answered += 1;
+            Outcome::Responded => {
+                self.counts.responded += 1;
                 self.counts.waited += u64::from(took >= WAITED);
                 self.recent.push_back((now, took));
                 self.forget(now);
@@ -154,13 +154,13 @@ mod tests {
     async fn calls_are_counted_by_their_outcome() {
         let mut tally = Tally::default();
         let now = Instant::now();
-        let ends = [(MS, Outcome::Answered), (WAITED, Outcome::Answered), (MS, Outcome::NotExecuted)];
+        let ends = [(MS, Outcome::Responded), (WAITED, Outcome::Responded), (MS, Outcome::NotExecuted)];
         for (took, outcome) in ends {
             let call = tally.begin();
             tally.end(call, now, took, outcome);
         }
         let before = tally.counts();
-        assert_eq!(before, Counts { answered: 2, waited: 1, not_executed: 1, ..Counts::default() });
+        assert_eq!(before, Counts { responded: 2, waited: 1, not_executed: 1, ..Counts::default() });
         let call = tally.begin();
         tally.end(call, now, MS, Outcome::Unknown);
         assert_eq!(tally.counts().since(before), Counts { unknown: 1, ..Counts::default() });
@@ -173,7 +173,7 @@ mod tests {
         let start = Instant::now();
         for number in 1..=100 {
             let call = tally.begin();
-            tally.end(call, start, MS * number, Outcome::Answered);
+            tally.end(call, start, MS * number, Outcome::Responded);
         }
         assert_eq!(tally.pace(start), Pace { rate: 100, p50: MS * 51, p99: MS * 100 });
         assert_eq!(tally.pace(start + MS * 2000).rate, 50);

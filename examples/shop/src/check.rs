@@ -22,7 +22,7 @@ pub(crate) fn present<T>(field: &str, value: Option<T>) -> Result<T, Status> {
 }
 
 /// Returns a field of another module's answer. A missing field is the fault of that module, not of the caller.
-pub(crate) fn answered<T>(field: &str, value: Option<T>) -> Result<T, Status> {
+pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T, Status> {
     value.ok_or_else(|| Status::internal(format!("{field} is missing in another module's answer")))
 }
 

@@ -72,7 +72,7 @@ impl checkout_server::Checkout for Checkout {
             amount: quote.total.clone(),
             card: Some(card),
         });
-        let charge = check::answered("charge", charge.await?.into_inner().charge)?;
+        let charge = check::required("charge", charge.await?.into_inner().charge)?;
 
         let order = match self.fulfil(key, &user_id, parcel, quote, &charge).await {
             Ok(order) => order,
@@ -106,7 +106,7 @@ impl Checkout {
     async fn placed_before(&self, key: &str) -> Result<Order, Status> {
         let selector = Some(Selector::IdempotencyKey(key.to_owned()));
         match self.orders.get(OrdersGetRequest { selector }).await {
-            Ok(found) => check::answered("order", found.into_inner().order),
+            Ok(found) => check::required("order", found.into_inner().order),
             Err(error) if error.code() == Code::NotFound => Err(Status::failed_precondition("the cart is empty")),
             Err(error) => Err(error),
         }
@@ -121,7 +121,7 @@ impl Checkout {
                 Code::NotFound => Status::failed_precondition(format!("`{product_id}` is no longer sold")),
                 _ => error,
             })?;
-            let product = check::answered("product", found.into_inner().product)?;
+            let product = check::required("product", found.into_inner().product)?;
             let weight = product.weight_grams.saturating_mul(quantity);
             parcel.weight_grams = parcel.weight_grams.saturating_add(weight);
             parcel.items.push(QuoteItem { product_id, unit_price: product.price, quantity });
@@ -163,7 +163,7 @@ impl Checkout {
             charge_id: charge.id.clone(),
             tracking_id,
         });
-        check::answered("order", created.await?.into_inner().order)
+        check::required("order", created.await?.into_inner().order)
     }
 
     /// Cancels the parcel, which may have been sent even if the answer was lost, and refunds the payment. Returns the

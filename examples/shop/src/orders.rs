@@ -103,7 +103,7 @@ impl orders_server::Orders for Orders {
         }
         let id = ids::of_key("ORDER", &request.idempotency_key);
         // The list comes first, so each order is in its list. A crash may leave an id without an order, which is skipped.
-        self.book.change(&list_of(&request.user_id), |list| list.note(&id)).await?;
+        self.book.update(&list_of(&request.user_id), |list| list.note(&id)).await?;
         let new = Order {
             id: id.clone(),
             user_id: request.user_id,
@@ -122,7 +122,7 @@ impl orders_server::Orders for Orders {
             }
             Ok(entry.order.get_or_insert(new).clone())
         };
-        let order = self.book.change_entity(&id, place).await?;
+        let order = self.book.update_entity(&id, place).await?;
         Ok(Response::new(OrdersCreateResponse { order: Some(as_of(order, clock::unix_ms(), self.step_ms)) }))
     }
 
@@ -152,12 +152,12 @@ impl orders_server::Orders for Orders {
         let OrdersReportRequest { order_id, note } = request.into_inner();
         self.known(&order_id, &order_id).await?;
         let change = |entry: &mut Entry| {
-            let order = check::answered("order", entry.order.as_mut())?;
+            let order = check::required("order", entry.order.as_mut())?;
             add_note(order, note)?;
             // The message leaves after the commit.
             self.changes.send(&order_id, as_of(order.clone(), clock::unix_ms(), self.step_ms))
         };
-        self.book.try_change(&order_id, change).await.map(Response::new)
+        self.book.try_update(&order_id, change).await.map(Response::new)
     }
 }
 

@@ -97,7 +97,7 @@ impl payment_server::Payment for Payment {
             Some(earlier) => repeated(earlier, &new),
             None => card.is_accepted(today).map(|()| charge.insert(new).clone()),
         };
-        Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_change(&id, record).await?) }))
+        Ok(Response::new(ChargeResponse { charge: Some(self.charges.try_update(&id, record).await?) }))
     }
 
     async fn refund(&self, request: Request<RefundRequest>) -> Result<Response<RefundResponse>, Status> {
@@ -109,7 +109,7 @@ impl payment_server::Payment for Payment {
             charge.refunded = true;
             Ok(charge.clone())
         };
-        Ok(Response::new(RefundResponse { charge: Some(self.charges.try_change(&charge_id, refund).await?) }))
+        Ok(Response::new(RefundResponse { charge: Some(self.charges.try_update(&charge_id, refund).await?) }))
     }
 }
 
@@ -206,8 +206,8 @@ mod tests {
     #[test]
     fn a_card_is_good_until_its_month_ends() {
         for (year, month, accepted) in [(2025, 6, true), (2026, 1, true), (2025, 5, false)] {
-            let answer = card(GOOD, year, month).unwrap().is_accepted(TODAY);
-            assert_eq!(answer.is_ok(), accepted, "{year}-{month}");
+            let response = card(GOOD, year, month).unwrap().is_accepted(TODAY);
+            assert_eq!(response.is_ok(), accepted, "{year}-{month}");
         }
         assert!(card(GOOD, 2030, 13).is_err());
     }

@@ -81,7 +81,7 @@ impl Shop {
     /// Returns an order, if this session has placed it.
     async fn order(&self, session: &session::Session, id: &str) -> Result<Order, Status> {
         let found = self.orders.get(OrdersGetRequest { selector: Some(Selector::OrderId(id.to_owned())) }).await?;
-        let order = check::answered("order", found.into_inner().order)?;
+        let order = check::required("order", found.into_inner().order)?;
         if order.user_id != session.user_id {
             return Err(Status::not_found(format!("there is no order `{id}`")));
         }

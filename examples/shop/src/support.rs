@@ -32,11 +32,11 @@ impl support_server::Support for Support {
     async fn chat(&self, request: Request<Streaming<ChatRequest>>) -> Result<Response<Self::ChatStream>, Status> {
         let orders = self.orders.clone();
         // The next message is read after the previous one is answered, so no messages pile up.
-        let answers = request.into_inner().then(move |message| {
+        let responses = request.into_inner().then(move |message| {
             let orders = orders.clone();
-            async move { Ok::<_, Status>(answer(&orders, message?).await) }
+            async move { Ok::<_, Status>(reply_to(&orders, message?).await) }
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn confirm(&self, request: Request<OrderPlaced>) -> Result<Response<()>, Status> {
@@ -47,7 +47,7 @@ impl support_server::Support for Support {
     }
 }
 
-async fn answer(orders: &OrdersHandle, message: ChatRequest) -> ChatResponse {
+async fn reply_to(orders: &OrdersHandle, message: ChatRequest) -> ChatResponse {
     let order_id = match understand(&message.text) {
         Topic::WhereIsOrder(order_id) => order_id,
         topic => return scripted(&topic),

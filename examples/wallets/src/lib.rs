@@ -139,6 +139,6 @@ fn may_hold(wallet: &Money, hold: &str) -> Result<(), Status> {
 /// Ends a hold and its reminder, and returns its cents.
 fn end_hold(wallet: &mut Entity<Money>, hold: &str) -> Result<u64, Status> {
     let cents = wallet.holds.remove(hold).ok_or_else(|| Status::not_found("there is no such hold"))?;
-    wallet.cancel(hold);
+    wallet.cancel_reminder(hold);
     Ok(cents)
 }

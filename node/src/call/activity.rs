@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::memory::{MemoryLimit, PATIENCE, Reservation};
+use super::memory::{MemoryLimit, Reservation, SLOW_CLIENT_TIMEOUT};
 
 /// The calls and the unread answers of one connection.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) struct Activity {
     running: AtomicUsize,
     last_call: Mutex<Instant>,
     /// The memory for unread answers, which all connections of the listener share.
-    answers: Arc<MemoryLimit>,
+    responses: Arc<MemoryLimit>,
     /// The streams of responses that pass through the listener.
     pub(super) passing: TaskTracker,
     /// Cancelled to close the connection, since others need its place or its memory.
@@ -30,12 +30,12 @@ pub(crate) struct Activity {
 pub(crate) struct RunningCall(Arc<Activity>);
 
 impl Activity {
-    pub(crate) fn new(answers: Arc<MemoryLimit>, passing: TaskTracker) -> Arc<Self> {
+    pub(crate) fn new(responses: Arc<MemoryLimit>, passing: TaskTracker) -> Arc<Self> {
         let last_call = Mutex::new(Instant::now());
         Arc::new(Self {
             running: AtomicUsize::new(0),
             last_call,
-            answers,
+            responses,
             passing,
             displaced: CancellationToken::new(),
         })
@@ -53,7 +53,7 @@ impl Activity {
 
     /// Reserves bytes that wait for the client. Their eviction closes the connection.
     pub(crate) fn unread(&self, bytes: usize) -> Reservation {
-        let mut reservation = self.answers.insist(bytes);
+        let mut reservation = self.responses.insist(bytes);
         self.renew(&mut reservation);
         reservation
     }
@@ -61,7 +61,7 @@ impl Activity {
     /// Notes that the client has read a part of these bytes.
     pub(crate) fn renew(&self, reservation: &mut Reservation) {
         if reservation.catch_up().is_ok() {
-            reservation.lag(Instant::now() + PATIENCE, self.displaced.clone());
+            reservation.lag(Instant::now() + SLOW_CLIENT_TIMEOUT, self.displaced.clone());
         }
     }
 }

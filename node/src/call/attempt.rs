@@ -29,7 +29,7 @@ pub(crate) enum Attempt {
     /// The answer is one message with code OK, and these header fields. Only the fast path reads that far.
     Message(HeaderMap, Bytes),
     /// The answer is any other response.
-    Response(Answer),
+    Response(AttemptResponse),
     /// The module did not run.
     NotRun(Retry),
 }
@@ -47,23 +47,23 @@ pub(crate) enum Retry {
 }
 
 impl Attempt {
-    /// Has a response [judged](Answer::judged).
+    /// Has a response [judged](AttemptResponse::judged).
     pub(crate) fn judged(self, slot: &Slot, among: usize, requester: Requester) -> Self {
-        if let Self::Response(answer) = self { Self::Response(answer.judged(slot, among, requester)) } else { self }
+        if let Self::Response(response) = self { Self::Response(response.judged(slot, among, requester)) } else { self }
     }
 
     /// Returns the answer as a response, or the time for the next attempt.
-    pub(crate) fn into_answer(self) -> Result<Answer, Retry> {
+    pub(crate) fn into_attempt_response(self) -> Result<AttemptResponse, Retry> {
         match self {
-            Self::Message(fields, message) => Ok(Answer::of(frame::message(fields, message, ()))),
-            Self::Response(answer) => Ok(answer),
+            Self::Message(fields, message) => Ok(AttemptResponse::of(frame::message(fields, message, ()))),
+            Self::Response(response) => Ok(response),
             Self::NotRun(retry) => Err(retry),
         }
     }
 }
 
 /// A response, and who gave it.
-pub(crate) struct Answer {
+pub(crate) struct AttemptResponse {
     pub(crate) response: Response,
     /// The call's place at the gate, if the module is here. Held until the body of the response ends.
     pub(crate) pass: Option<Pass>,
@@ -73,7 +73,7 @@ pub(crate) struct Answer {
     pub(crate) shard: Option<Arc<Slot>>,
 }
 
-impl Answer {
+impl AttemptResponse {
     /// Returns an answer that no gate and no fence applies to.
     pub(crate) fn of(response: Response) -> Self {
         Self { response, pass: None, from: None, shard: None }
@@ -158,8 +158,8 @@ impl Responder {
             tracing::warn!(%module, peer, error, "lost the connection during a call");
         }
         match self {
-            Self::Node(link, epoch) => CallError::Broken { module, node: link.node.clone(), epoch: *epoch },
-            Self::External(server) => CallError::ExternalBroken { module, server: *server },
+            Self::Node(link, epoch) => CallError::ConnectionLost { module, node: link.node.clone(), epoch: *epoch },
+            Self::External(server) => CallError::ExternalConnectionLost { module, server: *server },
         }
     }
 }

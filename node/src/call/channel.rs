@@ -22,7 +22,7 @@ use crate::{
         error::CallError,
         message::{Request, Response},
     },
-    observe::figures::{Locality, Source},
+    observe::stats::{Locality, Source},
 };
 
 /// A transport for any tonic client: `CartClient::new(channel)`. Cheap to clone.
@@ -87,11 +87,11 @@ impl Channel {
     pub(crate) fn send(&self, request: Request, upload: Upload) -> BoxFuture<'static, Result<Response, Infallible>> {
         let path = request.uri().path();
         let source = self.from.as_ref().map_or(Source::Program, |from| Source::Module(from.module.clone()));
-        let is_impatient = self.is_for_saved_calls;
+        let fails_fast = self.is_for_saved_calls;
         match self.permitted_slot(path, &source) {
             Ok(slot) => Box::pin(async move {
                 let call =
-                    IncomingCall { source: Some(source), upload, is_impatient, ..IncomingCall::new(slot, request) };
+                    IncomingCall { source: Some(source), upload, fails_fast, ..IncomingCall::new(slot, request) };
                 Ok(incoming::serve_local(call).await)
             }),
             Err(status) => Box::pin(async move { Ok(status.into_http()) }),

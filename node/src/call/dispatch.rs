@@ -1,7 +1,7 @@
 //! Finds the instance that serves a call, and has the call served there.
 //!
 //! ```text
-//! Dispatch::answer ─▶ once, or again while the answer is lost and the method allows it (repeat)
+//! Dispatch::respond ─▶ once, or again while the answer is lost and the method allows it (repeat)
 //!     └─▶ find: makes attempts, and waits between them
 //!             ├─▶ here: the room `host` admits and runs the call
 //!             ├─▶ on other nodes: hosts sends the call, remote_answer judges the answer
@@ -14,7 +14,7 @@
 pub(crate) mod external;
 pub(crate) mod hosts;
 pub(crate) mod pooled;
-pub(crate) mod remote_answer;
+pub(crate) mod remote_response;
 pub(crate) mod repeat;
 pub(crate) mod response;
 #[cfg(test)]
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    attempt::{Answer, Attempt, Retry},
+    attempt::{Attempt, AttemptResponse, Retry},
     retry::pending::PendingRequest,
     shard::{Address, fan_out},
     slot::Slot,
@@ -56,7 +56,7 @@ pub(crate) struct Dispatch<'a> {
     /// The shards that the call is for, if its module has keys.
     pub(crate) address: Option<Address>,
     /// Whether the call waits for its module only for a [`MOMENT`].
-    pub(crate) is_impatient: bool,
+    pub(crate) fails_fast: bool,
 }
 
 /// The pause before the hosts of a module are tried again. A host that can't be reached may be about to be replaced.
@@ -103,11 +103,11 @@ impl Drop for Search<'_> {
 impl<'a> Dispatch<'a> {
     /// Has the call served, wherever its module is. `first` is the end of a try that the fast path has made, and that
     /// the method allows to repeat.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         request: Request,
-        first: Option<Box<Result<Answer, Status>>>,
-    ) -> Result<Answer, Status> {
+        first: Option<Box<Result<AttemptResponse, Status>>>,
+    ) -> Result<AttemptResponse, Status> {
         if self.method.delivery != Delivery::Once && self.arrival.hops == 0 {
             return Box::pin(self.repeat(request, first.map(|first| *first))).await;
         }
@@ -115,25 +115,25 @@ impl<'a> Dispatch<'a> {
         let mut search = Search::new(request);
         // In the common case the module is here, and the call needs no box for the state of a wait.
         if let Target::Local(local) = &*target
-            && let Ok(answer) = self.attempt_here(local, &mut search).await?.into_answer()
+            && let Ok(response) = self.attempt_here(local, &mut search).await?.into_attempt_response()
         {
-            return Ok(answer);
+            return Ok(response);
         }
         drop(target);
         Box::pin(self.find(search)).await
     }
 
     /// Makes attempts until one is answered, for as long as the call may wait.
-    async fn find(&self, mut search: Search<'a>) -> Result<Answer, Status> {
-        let patience = if self.arrival.hops > 0 { Some(CATCH_UP) } else { self.is_impatient.then_some(MOMENT) };
-        let gives_up = patience.map(|patience| Instant::now() + patience);
+    async fn find(&self, mut search: Search<'a>) -> Result<AttemptResponse, Status> {
+        let max_wait = if self.arrival.hops > 0 { Some(CATCH_UP) } else { self.fails_fast.then_some(MOMENT) };
+        let gives_up = max_wait.map(|max_wait| Instant::now() + max_wait);
         loop {
             // Taken before the target is read, so that no change is missed.
             let changed = self.slot.changed();
-            let retry = match self.attempt(&mut search).await?.into_answer() {
-                Ok(answer) => {
+            let retry = match self.attempt(&mut search).await?.into_attempt_response() {
+                Ok(response) => {
                     search.wait = None;
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(Retry::AtOnce) => continue,
                 Err(retry) => retry,
@@ -165,9 +165,9 @@ impl<'a> Dispatch<'a> {
         if is_forwarded
             && !matches!(*target, Target::Local(_))
             && let Some(local) = target.here()
-            && let answered @ Attempt::Response(_) = self.attempt_here(local, search).await?
+            && let responded @ Attempt::Response(_) = self.attempt_here(local, search).await?
         {
-            return Ok(answered);
+            return Ok(responded);
         }
         match &*target {
             Target::Local(local) => self.attempt_here(local, search).await,
@@ -190,7 +190,7 @@ impl<'a> Dispatch<'a> {
             Target::Starting => Ok(search.missed("it has yet to start", Retry::AfterStart)),
             // A handle sends to its own transport itself, so that target never comes here.
             Target::Stopped | Target::Remote(_) => {
-                Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() }.into())
+                Err(CallError::ModuleStopped { module: slot.module().clone(), epoch: slot.epoch() }.into())
             }
         }
     }
@@ -209,21 +209,21 @@ impl<'a> Dispatch<'a> {
         // The delivery is looked up again: a call that waited may have arrived before this node knew it.
         let delivery = self.slot.service.deliveries.of(self.path).delivery;
         let response = execution.serve(self.take(search)?, delivery, self.address.and_then(Address::hash)).await?;
-        Ok(Attempt::Response(Answer { pass: Some(execution.pass), ..Answer::of(response) }))
+        Ok(Attempt::Response(AttemptResponse { pass: Some(execution.pass), ..AttemptResponse::of(response) }))
     }
 
     /// Continues the call at the shards that have replaced its slot.
-    fn attempt_shards(&self, search: &mut Search<'a>) -> BoxFuture<'_, Result<Answer, Status>> {
+    fn attempt_shards(&self, search: &mut Search<'a>) -> BoxFuture<'_, Result<AttemptResponse, Status>> {
         search.wait = None;
         let request = self.take(search);
         Box::pin(async move {
             match self.address {
                 Some(Address::Key(hash) | Address::Any(hash)) => {
                     let slot = self.slot.shard_of(hash);
-                    let answer = Dispatch { slot, ..*self }.find(Search::new(request?)).await?;
-                    Ok(Answer { shard: answer.shard.or_else(|| Some(Arc::clone(slot))), ..answer })
+                    let response = Dispatch { slot, ..*self }.find(Search::new(request?)).await?;
+                    Ok(AttemptResponse { shard: response.shard.or_else(|| Some(Arc::clone(slot))), ..response })
                 }
-                Some(Address::Each(range)) => fan_out::each(self, range, request?).await.map(Answer::of),
+                Some(Address::Each(range)) => fan_out::each(self, range, request?).await.map(AttemptResponse::of),
                 None => Err(CallError::UnknownService(self.path.to_owned()).into()),
             }
         })
@@ -238,10 +238,10 @@ impl<'a> Dispatch<'a> {
     }
 
     fn not_here(&self) -> CallError {
-        CallError::NotHere { module: self.slot.module().clone(), epoch: self.slot.epoch() }
+        CallError::WrongNode { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 
     fn nowhere(&self) -> CallError {
-        CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch() }
+        CallError::NoHost { module: self.slot.module().clone(), epoch: self.slot.epoch() }
     }
 }

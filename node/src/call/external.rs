@@ -1,6 +1,6 @@
 //! Sends a call to one server of an external module, on the fast path and on the general one.
 
-mod answer_body;
+mod response_body;
 
 use http::{HeaderValue, StatusCode, header::VIA};
 use outpost_proto::options::MethodDelivery;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{
-    attempt::{Answer, Responder},
+    attempt::{AttemptResponse, Responder},
     outliers::Host,
     slot::Slot,
 };
@@ -24,9 +24,9 @@ use crate::{
         external::{Upstream, subchannel::Subchannel},
         outgoing_stream,
     },
-    observe::{figures::Locality, observation::Place, recorder::CallLocation},
+    observe::{observation::Place, recorder::CallLocation, stats::Locality},
 };
-use answer_body::AnswerLimit;
+use response_body::ResponseLimit;
 
 /// A call to an external module.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ pub(super) struct ExternalCall<'a> {
 /// The result of an attempt at one server, unless the call has failed.
 pub(super) enum ServerOutcome {
     /// The head of the response has arrived.
-    Responded(Answer),
+    Responded(AttemptResponse),
     /// The server has not run the call, so another one may.
     NotTaken { reason: String },
 }
@@ -69,9 +69,9 @@ impl ExternalCall<'_> {
         let from = Responder::External(subchannel.server);
         match sent {
             Ok(response) => {
-                let limit = AnswerLimit { module: slot.module().clone(), most: upstream.max_message };
+                let limit = ResponseLimit { module: slot.module().clone(), max: upstream.max_message };
                 let response = limit.apply(self.as_module(response)?, method.unary)?;
-                Ok(ServerOutcome::Responded(Answer { from: Some(from), ..Answer::of(response) }))
+                Ok(ServerOutcome::Responded(AttemptResponse { from: Some(from), ..AttemptResponse::of(response) }))
             }
             Err(SendError::Broken(error)) => {
                 // A stream of requests also breaks by a fault of its client.
@@ -93,7 +93,7 @@ impl ExternalCall<'_> {
     fn prepare(&self, request: &mut Request) -> Result<(), Status> {
         let Self { slot, upstream, context, location, .. } = *self;
         if request.headers().get_all(VIA).iter().any(|via| via == upstream.via) {
-            return Err(CallError::Loop { module: slot.module().clone() }.into());
+            return Err(CallError::RoutingLoop { module: slot.module().clone() }.into());
         }
         request.headers_mut().append(VIA, upstream.via.clone());
         let place = Place { route: "external", ..slot.shard().place(Locality::Remote) };

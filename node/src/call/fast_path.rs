@@ -28,7 +28,7 @@ use http::{HeaderMap, uri::PathAndQuery};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use outpost_proto::{
-    cluster::v1::{MuxCall, mux_answer::Trailers},
+    cluster::v1::{MuxCall, mux_reply::Trailers},
     id::Epoch,
     options::MethodDelivery,
     v1::Delivery,
@@ -40,7 +40,7 @@ use tonic::{Code, Status, body::Body};
 use super::{
     attempt::{Attempt, Responder, Retry},
     balance::{Choice, Hosts},
-    dispatch::remote_answer,
+    dispatch::remote_response,
     outliers::Host,
     slot::Slot,
     target::Target,
@@ -60,7 +60,7 @@ use crate::{
         lane::Lane,
     },
     machine::probes,
-    observe::{figures::Locality, recorder::CallLocation},
+    observe::{recorder::CallLocation, stats::Locality},
 };
 
 /// The result of an attempt that has sent nothing.
@@ -85,7 +85,9 @@ pub(crate) fn first_place(slot: &Slot, path: &str, method: MethodDelivery) -> St
         Target::Hosts(hosts) if takes_fast_path(hosts, method) => StreamPlace::WithConnection,
         // The call moves on if its shard turns out to be here.
         Target::Split if is_direct(method) => StreamPlace::WithConnection,
-        Target::Local(_) if slot.service.quickness(path).is_some_and(|method| method.is_quick()) => StreamPlace::Aside,
+        Target::Local(_) if slot.service.inline_tracker(path).is_some_and(|method| method.runs_inline()) => {
+            StreamPlace::Aside
+        }
         _ => StreamPlace::OwnTask,
     }
 }
@@ -200,18 +202,18 @@ impl<'a> FastPath<'a> {
         let sent = link.call(&slot.facts().name, call).await;
         in_transit.end();
         let response = match sent {
-            Some(Ok(MuxResponse::Answer(answer))) => {
-                if let (Some(Trailers::Ok(_)), Some(owner)) = (&answer.trailers, &answer.owner)
-                    && message_of(&answer.body).is_some()
+            Some(Ok(MuxResponse::Reply(mux_reply))) => {
+                if let (Some(Trailers::Ok(_)), Some(owner)) = (&mux_reply.trailers, &mux_reply.owner)
+                    && message_of(&mux_reply.body).is_some()
                 {
                     slot.shard().fence_off(Epoch(owner.fence));
-                    remote_answer::fenced(slot, Some(Epoch(owner.epoch)))?;
-                    probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&answer.body));
-                    let fields = frame::headers(answer.headers).map_err(|malformed| self.broken(malformed))?;
+                    remote_response::fenced(slot, Some(Epoch(owner.epoch)))?;
+                    probes::passes(slot.module(), Epoch(owner.epoch), Some(&link.node), Some(&mux_reply.body));
+                    let fields = frame::headers(mux_reply.headers).map_err(|malformed| self.broken(malformed))?;
                     slot.facts().outliers.note(slot.module(), || Host::Node(link.node.clone()), Code::Ok, among);
-                    return Ok(Attempt::Message(fields, answer.body));
+                    return Ok(Attempt::Message(fields, mux_reply.body));
                 }
-                frame::response(answer).map_err(|malformed| self.broken(malformed))?
+                frame::response(mux_reply).map_err(|malformed| self.broken(malformed))?
             }
             Some(Ok(MuxResponse::Fetched(response))) => response,
             None | Some(Err(SendError::NotSent(..) | SendError::NotRun(_))) => {
@@ -219,6 +221,6 @@ impl<'a> FastPath<'a> {
             }
             Some(Err(SendError::Broken(error))) => return Err(self.broken(error)),
         };
-        Ok(remote_answer::judge(slot, link, epoch, 0, response)?.judged(slot, among, requester))
+        Ok(remote_response::judge(slot, link, epoch, 0, response)?.judged(slot, among, requester))
     }
 }

@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    answer::CallAnswer,
-    attempt::{Answer, Attempt},
+    attempt::{Attempt, AttemptResponse},
+    call_response::CallResponse,
     dispatch::{
         Dispatch,
         response::{self, CallBody},
@@ -52,9 +52,9 @@ use crate::{
     executor::{CallTask, end_stream_at},
     host::fair_queue::Claim,
     observe::{
-        figures::Source,
         observation::Observation,
         recorder::{CallLocation, CallRecorder},
+        stats::Source,
     },
 };
 
@@ -75,7 +75,7 @@ pub(crate) struct IncomingCall {
     pub(crate) in_flight: Option<InFlight>,
     pub(crate) task: CallTask,
     pub(crate) first_attempt: Option<Box<FirstAttempt>>,
-    pub(crate) is_impatient: bool,
+    pub(crate) fails_fast: bool,
 }
 
 /// An attempt that a handle has made on the fast path, and that has not ended the call.
@@ -122,7 +122,7 @@ impl IncomingCall {
             in_flight: None,
             task: CallTask::Own,
             first_attempt: None,
-            is_impatient: false,
+            fails_fast: false,
         }
     }
 
@@ -132,11 +132,11 @@ impl IncomingCall {
     /// The future always returns a response. Dropping the future, or the response's body, ends the call. It also ends the
     /// stream of requests, wherever the module keeps that.
     pub(crate) fn serve(self) -> impl Future<Output = Response> + Send {
-        self.answer().map(CallAnswer::into_response)
+        self.respond().map(CallResponse::into_response)
     }
 
     /// Serves the call as [`IncomingCall::serve`] does, for a door that can use a bare message.
-    pub(crate) fn answer(mut self) -> impl Future<Output = CallAnswer> + Send {
+    pub(crate) fn respond(mut self) -> impl Future<Output = CallResponse> + Send {
         let path = self.request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let method = self.slot.service.deliveries.of(path.path());
         // The recorder opens before the call has a task, so it tells how long the call has waited for a thread.
@@ -147,18 +147,18 @@ impl IncomingCall {
         async move {
             let CallTerms { context, deadline, call_id } = match self.begin(path.path(), method, &mut recorder) {
                 Ok(terms) => terms,
-                Err(error) => return CallAnswer::Response(refuse(error.into(), &mut recorder, None)),
+                Err(error) => return CallResponse::Response(refuse(error.into(), &mut recorder, None)),
             };
             // The request counts against the node's memory until its answer begins.
             let (_reservation, requests) = match self.receive(deadline).await {
                 Ok(received) => received,
-                Err(status) => return CallAnswer::Response(refuse(status, &mut recorder, call_id)),
+                Err(status) => return CallResponse::Response(refuse(status, &mut recorder, call_id)),
             };
             let mut address = None;
             if self.slot.router().is_some() {
                 address = match deadline::within(deadline, Box::pin(self.address(path.path())).as_mut()).await {
                     Ok(address) => address,
-                    Err(status) => return CallAnswer::Response(refuse(status, &mut recorder, call_id)),
+                    Err(status) => return CallResponse::Response(refuse(status, &mut recorder, call_id)),
                 };
             }
             let first = match (first, address) {
@@ -173,25 +173,25 @@ impl IncomingCall {
                 Ok(Attempt::Message(fields, message)) => {
                     let may_retry = self.may_retry(method);
                     self.slot.succeeded(&mut recorder, Code::Ok, may_retry);
-                    CallAnswer::Message { fields, message, in_flight: self.in_flight }
+                    CallResponse::Message { fields, message, in_flight: self.in_flight }
                 }
                 first => {
                     let terms = CallTerms { context, deadline, call_id };
-                    let first = first.map(|attempt| attempt.into_answer().ok()).transpose();
+                    let first = first.map(|attempt| attempt.into_attempt_response().ok()).transpose();
                     let call = ReceivedCall { path, method, terms, recorder, address, requests };
                     // The rest is boxed, so that calls of the fast path do not carry its size.
-                    CallAnswer::Response(Box::pin(self.dispatch(call, first)).await)
+                    CallResponse::Response(Box::pin(self.dispatch(call, first)).await)
                 }
             }
         }
     }
 
     /// Takes over from the fast path. `first` is the end of its attempt, if the module may have run.
-    async fn dispatch(mut self, call: ReceivedCall, first: Option<Result<Answer, Status>>) -> Response {
+    async fn dispatch(mut self, call: ReceivedCall, first: Option<Result<AttemptResponse, Status>>) -> Response {
         let ReceivedCall { path, method, terms, mut recorder, address, requests } = call;
         let CallTerms { context, deadline, call_id } = terms;
         let mut ongoing = None;
-        let answer = match first {
+        let result = match first {
             Some(ended) if !self.may_retry(method) => ended,
             first => {
                 // A module may compute for long, so the call leaves the task of its connection.
@@ -209,17 +209,17 @@ impl IncomingCall {
                     location: recorder.location(),
                     began: recorder.began(),
                     address,
-                    is_impatient: self.is_impatient,
+                    fails_fast: self.fails_fast,
                 };
-                deadline::within(deadline, pin!(call.answer(request, first.map(Box::new)))).await
+                deadline::within(deadline, pin!(call.respond(request, first.map(Box::new)))).await
             }
         };
-        let answer = match requests.as_deref().and_then(RequestStream::fault) {
+        let result = match requests.as_deref().and_then(RequestStream::fault) {
             Some(fault) => Err(fault),
-            None => answer,
+            None => result,
         };
-        let Answer { mut response, pass, from, shard } = match answer {
-            Ok(answer) => answer,
+        let AttemptResponse { mut response, pass, from, shard } = match result {
+            Ok(result) => result,
             Err(status) => return refuse(status, &mut recorder, call_id),
         };
         let slot = shard.unwrap_or(self.slot);
@@ -407,7 +407,7 @@ fn read_head(slot: &Slot, head: &mut HeaderMap, recorder: &mut CallRecorder) -> 
     head.remove(header::CONTENT_LENGTH);
     let page = if slot.service.is_web { Page::of(head) } else { None };
     if let Some(page) = page {
-        recorder.answered(page, |route| slot.service.route(route));
+        recorder.responded(page, |route| slot.service.route(route));
     }
     // A page, and an error without a body, have their code in the headers. Other errors have it in the trailers.
     if let Some(code) = code_in(head) {
@@ -457,12 +457,12 @@ mod tests {
         let slot = Arc::new(Slot::built_in("a.B", Box::new(Here)));
         let streams = StreamExecutor::staying();
         let task = CallTask::WithConnection(streams.clone());
-        let (answer, answered) = oneshot::channel();
+        let (response_tx, responded) = oneshot::channel();
         let call = IncomingCall { task, ..IncomingCall::new(slot, Request::default()) };
-        streams.execute(call.serve().map(|response| drop(answer.send(response))));
+        streams.execute(call.serve().map(|response| drop(response_tx.send(response))));
         let mut together = ConnectionTask::new(pending::<()>(), streams);
         assert!((&mut together).now_or_never().is_none());
-        let answered = timeout(Duration::from_secs(30), answered).await;
-        assert!(answered.is_ok(), "it waits for its connection to be polled");
+        let responded = timeout(Duration::from_secs(30), responded).await;
+        assert!(responded.is_ok(), "it waits for its connection to be polled");
     }
 }

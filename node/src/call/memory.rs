@@ -26,14 +26,14 @@ use tokio_util::sync::CancellationToken;
 use crate::context::error::CallError;
 
 /// How long an answer may wait for its client when memory is short.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often laggards are looked at while the limit is passed.
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The bytes that all reservations share.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryLimit {
-    most: usize,
+    max: usize,
     used: AtomicUsize,
     /// The part of the used bytes that streams of requests have.
     of_streams: AtomicUsize,
@@ -68,14 +68,14 @@ pub(crate) struct Reservation {
 pub(crate) struct NoRoom(usize);
 
 impl From<NoRoom> for CallError {
-    fn from(NoRoom(most): NoRoom) -> Self {
-        Self::NoRoom { most }
+    fn from(NoRoom(max): NoRoom) -> Self {
+        Self::RequestBufferFull { max }
     }
 }
 
 impl MemoryLimit {
-    pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, ..Self::default() })
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { max, ..Self::default() })
     }
 
     /// Returns the bytes of all reservations.
@@ -86,7 +86,7 @@ impl MemoryLimit {
 
     /// Returns whether an eighth of the memory is used.
     pub(crate) fn is_busy(&self) -> bool {
-        self.used() > self.most / 8
+        self.used() > self.max / 8
     }
 
     /// Returns a reservation of no bytes.
@@ -97,7 +97,7 @@ impl MemoryLimit {
 
     /// Returns a reservation for bytes that can't be refused. It may pass the limit: see [`MemoryLimit::reap`].
     pub(crate) fn insist(self: &Arc<Self>, bytes: usize) -> Reservation {
-        if self.used.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
+        if self.used.fetch_add(bytes, Ordering::Relaxed) + bytes > self.max {
             self.passed.notify_one();
         }
         Reservation { limit: Arc::clone(self), bytes, is_stream: false, rank: None }
@@ -107,8 +107,8 @@ impl MemoryLimit {
     pub(crate) async fn reap(&self) -> Infallible {
         loop {
             self.passed.notified().await;
-            while self.used() > self.most {
-                let early = PATIENCE.mul_f64((1.0 - self.most as f64 / self.used() as f64).max(0.0));
+            while self.used() > self.max {
+                let early = SLOW_CLIENT_TIMEOUT.mul_f64((1.0 - self.max as f64 / self.used() as f64).max(0.0));
                 if !self.evict(false, Instant::now() + early) {
                     sleep(REAP_INTERVAL).await;
                 }
@@ -119,7 +119,7 @@ impl MemoryLimit {
     /// Tries to keep this many bytes free, by evicting single messages that would be due within a time.
     #[inline]
     pub(crate) fn evict_early(&self, bytes: usize, within: Duration) {
-        while self.used() + bytes > self.most && self.evict(false, Instant::now() + within) {}
+        while self.used() + bytes > self.max && self.evict(false, Instant::now() + within) {}
     }
 
     /// Evicts the laggard of this kind that was due first, if it is due at this time.
@@ -145,7 +145,7 @@ impl MemoryLimit {
     /// Evicts laggards until this many bytes are free. Returns whether they are.
     #[inline]
     fn keep_free(&self, bytes: usize) -> bool {
-        while self.used() + bytes > self.most {
+        while self.used() + bytes > self.max {
             // A stream may be idle for a good reason, so it goes last.
             if !self.evict(false, Instant::now()) && !self.evict(true, Instant::now()) {
                 return false;
@@ -156,7 +156,7 @@ impl MemoryLimit {
 
     /// Does the same within the half that streams may have.
     fn keep_free_for_streams(&self, bytes: usize) -> bool {
-        while self.of_streams.load(Ordering::Relaxed) + bytes.min(self.most / 16) > self.most / 2 {
+        while self.of_streams.load(Ordering::Relaxed) + bytes.min(self.max / 16) > self.max / 2 {
             if !self.evict(true, Instant::now()) {
                 return false;
             }
@@ -191,7 +191,7 @@ impl Reservation {
             return Ok(());
         }
         limit.release(mem::take(&mut self.bytes), self.is_stream);
-        Err(NoRoom(limit.most))
+        Err(NoRoom(limit.max))
     }
 
     /// Notes that the call waits for its peer. From the time `due` on, others may take its room, and cancel `evicted`.
@@ -213,7 +213,7 @@ impl Reservation {
             return Ok(());
         }
         self.bytes = 0;
-        Err(NoRoom(self.limit.most))
+        Err(NoRoom(self.limit.max))
     }
 }
 
@@ -281,8 +281,8 @@ mod tests {
         let began = Instant::now();
         let evicted = CancellationToken::new();
         let mut unread = limit.insist(400);
-        unread.lag(began + PATIENCE, evicted.clone());
+        unread.lag(began + SLOW_CLIENT_TIMEOUT, evicted.clone());
         evicted.run_until_cancelled(limit.reap()).await;
-        assert_eq!((began.elapsed(), limit.used()), (PATIENCE / 4, 0));
+        assert_eq!((began.elapsed(), limit.used()), (SLOW_CLIENT_TIMEOUT / 4, 0));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct ModuleFacts {
     pub(crate) observer: Arc<ModuleObserver>,
     pub(crate) host: Arc<HostedModule>,
     /// Whether the answers that an instance keeps move with the module.
-    pub(super) answers_travel: bool,
+    pub(super) dedupe_cache_moves: bool,
     /// The methods that clients may call.
     pub(crate) public: PublicMethods,
     pub(super) callers: CallPolicy,
@@ -49,7 +49,7 @@ pub(crate) struct ModuleFacts {
     pub(super) waiting: Queue,
     pub(crate) queue_limits: QueueLimits,
     pub(super) hinted: Arc<Notify>,
-    pub(super) quick: Duration,
+    pub(super) inline_threshold: Duration,
     #[cfg(outpost_simulation)]
     pub(crate) waits: crate::machine::simulated::Waits,
 }
@@ -57,7 +57,7 @@ pub(crate) struct ModuleFacts {
 /// The values that the program and the node's settings give to a module.
 #[derive(Default)]
 pub(crate) struct ModuleTerms {
-    pub(crate) answers_travel: bool,
+    pub(crate) dedupe_cache_moves: bool,
     pub(crate) public: PublicMethods,
     pub(crate) callers: CallPolicy,
     pub(crate) queue_limits: QueueLimits,
@@ -66,7 +66,7 @@ pub(crate) struct ModuleTerms {
     /// The lag of the shared workers; `None` if no call is refused for overload.
     pub(crate) lag: Option<Arc<Lag>>,
     /// The time below which a call is quick.
-    pub(crate) quick: Duration,
+    pub(crate) inline_threshold: Duration,
     pub(crate) layers: Interceptors,
 }
 
@@ -81,7 +81,8 @@ impl ModuleFacts {
     }
 
     fn at(site: Site, name: ModuleName, terms: ModuleTerms) -> Arc<Self> {
-        let ModuleTerms { answers_travel, public, callers, queue_limits, hinted, lag, quick, layers } = terms;
+        let ModuleTerms { dedupe_cache_moves, public, callers, queue_limits, hinted, lag, inline_threshold, layers } =
+            terms;
         let observer = ModuleObserver::new(name.clone(), layers);
         let host = HostedModule::new(Arc::clone(&observer), site, lag);
         Arc::new(Self {
@@ -89,7 +90,7 @@ impl ModuleFacts {
             name,
             observer,
             host,
-            answers_travel,
+            dedupe_cache_moves,
             public,
             callers,
             router: OnceLock::new(),
@@ -100,7 +101,7 @@ impl ModuleFacts {
             waiting: Queue::default(),
             queue_limits,
             hinted,
-            quick,
+            inline_threshold,
             #[cfg(outpost_simulation)]
             waits: Default::default(),
         })

@@ -115,7 +115,7 @@ mod tests {
         Host::Server(([127, 0, 0, 1], port).into())
     }
 
-    fn answer(outliers: &Outliers, port: u16, code: Code, times: u32) {
+    fn respond(outliers: &Outliers, port: u16, code: Code, times: u32) {
         for _ in 0..times {
             outliers.note(&ModuleName::node(), || server(port), code, 3);
         }
@@ -124,12 +124,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_failures_in_a_row_eject_and_only_half_of_the_hosts() {
         let outliers = Outliers::default();
-        answer(&outliers, 1, Code::Unavailable, FAILURES - 1);
-        answer(&outliers, 1, Code::NotFound, 1);
-        answer(&outliers, 1, Code::Unavailable, FAILURES - 1);
+        respond(&outliers, 1, Code::Unavailable, FAILURES - 1);
+        respond(&outliers, 1, Code::NotFound, 1);
+        respond(&outliers, 1, Code::Unavailable, FAILURES - 1);
         assert_eq!(outliers.ejected(), []);
-        answer(&outliers, 1, Code::Internal, 1);
-        answer(&outliers, 2, Code::Unavailable, FAILURES);
+        respond(&outliers, 1, Code::Internal, 1);
+        respond(&outliers, 2, Code::Unavailable, FAILURES);
         assert_eq!(outliers.ejected(), [server(1)]);
     }
 
@@ -137,12 +137,12 @@ mod tests {
     async fn ejections_grow_until_the_host_is_forgiven() {
         let outliers = Outliers::default();
         for (length, healthy_for) in [(EJECTION, Duration::ZERO), (2 * EJECTION, LONGEST), (EJECTION, Duration::ZERO)] {
-            answer(&outliers, 1, Code::Unavailable, 2 * FAILURES);
+            respond(&outliers, 1, Code::Unavailable, 2 * FAILURES);
             advance(length - Duration::from_millis(1)).await;
             assert_eq!(outliers.ejected(), [server(1)]);
             advance(Duration::from_millis(1) + healthy_for).await;
             assert_eq!(outliers.ejected(), []);
-            answer(&outliers, 1, Code::Ok, 1);
+            respond(&outliers, 1, Code::Ok, 1);
         }
     }
 }

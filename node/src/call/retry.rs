@@ -41,7 +41,7 @@ pub(crate) struct RetryBudget {
 /// 1000 tokens, the most that the proposal allows.
 const FULL: u32 = 10_000;
 const ERROR: u32 = 10;
-const ANSWER: u32 = 1;
+const RESPONSE: u32 = 1;
 
 impl Default for RetryBudget {
     fn default() -> Self {
@@ -50,10 +50,10 @@ impl Default for RetryBudget {
 }
 
 impl RetryBudget {
-    pub(crate) fn answered(&self) {
+    pub(crate) fn responded(&self) {
         // The budget is full most of the time, and then nothing is written.
         if self.tokens.load(Ordering::Relaxed) < FULL {
-            self.change(|tokens| (tokens + ANSWER).min(FULL));
+            self.change(|tokens| (tokens + RESPONSE).min(FULL));
         }
     }
 
@@ -95,7 +95,7 @@ impl Tries {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TryOutcome {
     /// The module has answered, or another try would end with the same error.
-    Answered,
+    Responded,
     NotRun,
     /// The answer was lost, or can't be trusted.
     MayHaveRun,
@@ -114,7 +114,7 @@ impl TryOutcome {
         match (not_run, may_have_run) {
             (true, _) => Self::NotRun,
             (false, true) => Self::MayHaveRun,
-            (false, false) => Self::Answered,
+            (false, false) => Self::Responded,
         }
     }
 }
@@ -188,11 +188,11 @@ mod tests {
         // No token is left. 5,020 answers bring back 502 of 1,000. The first failure leaves 501, which is more than
         // half. The second leaves 500.
         for _ in 0..5_020 {
-            budget.answered();
+            budget.responded();
         }
         assert_eq!((0..10).filter(|_| budget.failed()).count(), 1);
         for _ in 0..100_000 {
-            budget.answered();
+            budget.responded();
         }
         assert_eq!(budget.tokens.load(Ordering::Relaxed), FULL);
     }

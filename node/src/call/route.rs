@@ -41,7 +41,7 @@ use super::{
 use crate::{
     context::{
         CallContext, deadline, delivery,
-        direct_answer::{BoxStream, CallFuture, without_reserved},
+        direct_response::{BoxStream, CallFuture, without_reserved},
         error::{CallError, cause},
         headers,
         message::PREFIX,
@@ -52,7 +52,7 @@ use crate::{
         admission::WholeRequest,
         gate::{Gate, Pass, Ticket},
     },
-    observe::{figures::sample, interceptor::Interceptors, observation::Observation, recorder::CallRecorder},
+    observe::{interceptor::Interceptors, observation::Observation, recorder::CallRecorder, stats::sample},
     security::CallingModule,
 };
 use transport::{SlotWay, Transport, Way};
@@ -420,8 +420,8 @@ impl HandleCall<'_> {
     /// Returns the way on which the general path takes over from an attempt of the fast path.
     fn take_over(&self, recorder: CallRecorder, mut result: Result<Attempt, Status>) -> Way {
         // The shard may be split before the answer is read, and the fences of the new shards do not apply to it.
-        if let Ok(Attempt::Response(answer)) = &mut result {
-            answer.shard = Some(Arc::clone(self.slot));
+        if let Ok(Attempt::Response(response)) = &mut result {
+            response.shard = Some(Arc::clone(self.slot));
         }
         self.through_slot(Some(Box::new(FirstAttempt { recorder, result: Box::new(result) })))
     }
@@ -485,9 +485,9 @@ impl HandleCall<'_> {
         }
         Trace::pass_on(self.context.baggage, request.metadata_mut());
         let mut call = Box::pin(call(Transport { way, ended }, request).map_err(late_not_cancelled));
-        let answer = deadline::within(self.deadline, call.as_mut()).await;
-        self.outcome(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
-        let mut response = answer?;
+        let result = deadline::within(self.deadline, call.as_mut()).await;
+        self.outcome(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        let mut response = result?;
         response.extensions_mut().clear();
         Ok(response)
     }
@@ -499,7 +499,7 @@ fn context_of(metadata: &mut MetadataMap) -> Result<(CallContext, Option<Instant
     delivery::identify(metadata.as_mut(), false)?;
     match CallContext::of_call(metadata.get(deadline::HEADER).map(|timeout| timeout.as_encoded_bytes()))? {
         (_, Some(deadline)) if deadline <= Instant::now() => Err(CallError::DeadlineExceeded),
-        begun => Ok(begun),
+        started => Ok(started),
     }
 }
 

@@ -15,10 +15,10 @@ use crate::{
         delivery::Deliveries,
         web::{self, Exchange},
     },
-    executor::Quickness,
+    executor::InlineTracker,
     observe::{
-        figures::{Locality, Series, Source},
         module::ModuleObserver,
+        stats::{Locality, Series, Source},
     },
 };
 
@@ -37,13 +37,13 @@ pub(crate) struct ServiceFacts {
     pub(crate) is_web: bool,
     observer: Arc<ModuleObserver>,
     /// The time below which a call is quick. With zero, no method has a record.
-    quick: Duration,
+    inline_threshold: Duration,
     /// The record of each unary method, once the methods are known.
-    quickness: OnceLock<HashMap<String, Arc<Quickness>, foldhash::fast::FixedState>>,
+    inline_tracker: OnceLock<HashMap<String, Arc<InlineTracker>, foldhash::fast::FixedState>>,
 }
 
 impl ServiceFacts {
-    pub(crate) fn new(name: String, observer: Arc<ModuleObserver>, quick: Duration) -> Arc<Self> {
+    pub(crate) fn new(name: String, observer: Arc<ModuleObserver>, inline_threshold: Duration) -> Arc<Self> {
         let is_web = web::is_service(&name);
         let deliveries = Deliveries::known(&name);
         Arc::new(Self {
@@ -52,21 +52,21 @@ impl ServiceFacts {
             retries: RetryBudget::default(),
             is_web,
             observer,
-            quick,
-            quickness: OnceLock::new(),
+            inline_threshold,
+            inline_tracker: OnceLock::new(),
         })
     }
 
     /// Returns the record of a unary method.
     #[inline]
-    pub(crate) fn quickness(&self, path: &str) -> Option<&Arc<Quickness>> {
-        if let Some(methods) = self.quickness.get() {
+    pub(crate) fn inline_tracker(&self, path: &str) -> Option<&Arc<InlineTracker>> {
+        if let Some(methods) = self.inline_tracker.get() {
             return methods.get(path);
         }
         let paths = Some(self.deliveries.paths()).filter(|paths| !paths.is_empty())?;
-        let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary && !self.quick.is_zero());
-        let records = unary.map(|path| (path, Arc::new(Quickness::new(self.quick))));
-        self.quickness.get_or_init(|| records.collect()).get(path)
+        let unary = paths.into_iter().filter(|path| self.deliveries.of(path).unary && !self.inline_threshold.is_zero());
+        let records = unary.map(|path| (path, Arc::new(InlineTracker::new(self.inline_threshold))));
+        self.inline_tracker.get_or_init(|| records.collect()).get(path)
     }
 
     /// Counts a direct call that an instance here has admitted, and that has failed.

@@ -58,7 +58,7 @@ impl Slot {
 
     fn with(service: String, module: Arc<ModuleFacts>, waits: Arc<StartupWaits>, target: Target) -> Self {
         Self {
-            service: ServiceFacts::new(service, Arc::clone(&module.observer), module.quick),
+            service: ServiceFacts::new(service, Arc::clone(&module.observer), module.inline_threshold),
             shard: Arc::clone(&module.whole),
             children: OnceLock::new(),
             module,

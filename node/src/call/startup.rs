@@ -15,14 +15,14 @@ pub(crate) struct StartupWaits {
     pub(crate) node: u32,
     pub(crate) names: Vec<ModuleName>,
     state: Mutex<State>,
-    circle_found: Notify,
+    cycle_found: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// The number of calls with which a module's factory waits for another module now.
     waits: BTreeMap<(ModuleName, ModuleName), usize>,
-    circle: Option<Vec<ModuleName>>,
+    cycle: Option<Vec<ModuleName>>,
 }
 
 impl State {
@@ -51,14 +51,14 @@ impl StartupWaits {
         let edge = (self.names[from.index as usize].clone(), module.clone());
         let mut state = self.state.lock();
         *state.waits.entry(edge.clone()).or_default() += 1;
-        let circle = path(&state.graph(), &edge.0, &edge.0);
+        let cycle = path(&state.graph(), &edge.0, &edge.0);
         // The guard takes the lock when it is dropped.
         drop(state);
         let edge = Edge { waits: self, edge };
-        let Some(circle) = circle else { return Ok(Some(edge)) };
-        self.state.lock().circle = Some(circle.clone());
-        self.circle_found.notify_one();
-        Err(CallError::WaitCycle(circle))
+        let Some(cycle) = cycle else { return Ok(Some(edge)) };
+        self.state.lock().cycle = Some(cycle.clone());
+        self.cycle_found.notify_one();
+        Err(CallError::StartupDeadlock(cycle))
     }
 
     /// Returns the modules that wait, each with the modules that it waits for.
@@ -67,22 +67,22 @@ impl StartupWaits {
     }
 
     /// Forgets the circle. A module that is tried again may find that the others have started meanwhile.
-    pub(crate) fn forget_circle(&self) {
-        self.state.lock().circle = None;
+    pub(crate) fn forget_cycle(&self) {
+        self.state.lock().cycle = None;
     }
 
     /// Returns the circle that was found, if there is one.
-    pub(crate) fn found_circle(&self) -> Option<Vec<ModuleName>> {
-        self.state.lock().circle.clone()
+    pub(crate) fn found_cycle(&self) -> Option<Vec<ModuleName>> {
+        self.state.lock().cycle.clone()
     }
 
     /// Waits until a circle is found. Cancel safe.
-    pub(crate) async fn circle(&self) -> Vec<ModuleName> {
+    pub(crate) async fn cycle(&self) -> Vec<ModuleName> {
         loop {
-            if let Some(circle) = self.found_circle() {
-                return circle;
+            if let Some(cycle) = self.found_cycle() {
+                return cycle;
             }
-            self.circle_found.notified().await;
+            self.cycle_found.notified().await;
         }
     }
 }

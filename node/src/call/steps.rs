@@ -17,8 +17,8 @@ use crate::{
         local::Local,
     },
     observe::{
-        figures::Locality,
         recorder::{CallLocation, CallRecorder},
+        stats::Locality,
     },
 };
 
@@ -59,7 +59,7 @@ impl Slot {
     #[inline]
     pub(super) fn succeeded(&self, recorder: &mut CallRecorder, code: Code, may_retry: bool) {
         if may_retry {
-            self.service.retries.answered();
+            self.service.retries.responded();
         }
         recorder.close(code);
     }

@@ -18,11 +18,11 @@ use super::slot::Slot;
 use crate::{
     context::{
         CallContext,
-        direct_answer::{BoxStream, as_from_wire},
+        direct_response::{BoxStream, as_from_wire},
         error::CallError,
     },
     host::{gate::Pass, panics},
-    observe::{figures, observation::Observation},
+    observe::{observation::Observation, stats},
 };
 use request_stream::CallGuard;
 use resume::{RestFuture, Resume};
@@ -67,7 +67,7 @@ pub(crate) enum StreamSource<T> {
 pub(crate) struct LocalStream<T> {
     slot: Arc<Slot>,
     path: &'static str,
-    from: figures::Source,
+    from: stats::Source,
     context: CallContext,
     stream: Option<BoxStream<T>>,
     /// The call's place at the gate of its instance.
@@ -80,7 +80,7 @@ impl<T> LocalStream<T> {
     pub(crate) fn new(
         slot: Arc<Slot>,
         path: &'static str,
-        from: figures::Source,
+        from: stats::Source,
         context: CallContext,
         stream: BoxStream<T>,
         mut pass: Option<Pass>,
@@ -127,7 +127,7 @@ impl<T> LocalStream<T> {
                 Poll::Ready(Some(Err(self.slot.shard().goes_on(epoch).into())))
             }
             Poll::Ready(next) => {
-                self.slot.shard().may_answer(pass)?;
+                self.slot.shard().may_respond(pass)?;
                 Poll::Ready(next)
             }
         }

@@ -23,10 +23,10 @@ impl Table {
         let (service, method) = path.split_at(slash);
         let service = match service.strip_prefix('/') {
             Some(service) if method != "/" => service,
-            _ => return Err(CallError::NotAMethod(path.to_owned())),
+            _ => return Err(CallError::InvalidPath(path.to_owned())),
         };
         self.service(service).map_err(|unknown| match service.contains('/') {
-            true => CallError::NotAMethod(path.to_owned()),
+            true => CallError::InvalidPath(path.to_owned()),
             false => unknown,
         })
     }

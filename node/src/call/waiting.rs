@@ -32,16 +32,16 @@ impl<'a> ModuleWait<'a> {
         let edge = slot.startup.wait(context.starting, &slot.facts().name)?;
         slot.facts().observer.metrics.waited.fetch_add(1, Ordering::Relaxed);
         // The start of a node has a limit of its own.
-        let QueueLimits { wait, most, .. } = slot.facts().queue_limits;
+        let QueueLimits { wait, max, .. } = slot.facts().queue_limits;
         let is_limited = edge.is_none() && !probes::is_broken(Rule::WaitingEnds);
         // The attempts so far count, since one at a node that is cut off takes seconds. But the call may have spent that
         // time in a queue, and still needs time for a move. So half of the wait is always left.
         let spent = began.elapsed().min(wait / 2);
         let until = is_limited.then(|| Instant::now() + wait - spent);
-        let most = if probes::is_broken(Rule::WaitingAreFew) { usize::MAX } else { most };
+        let max = if probes::is_broken(Rule::WaitingAreFew) { usize::MAX } else { max };
         let (counted, waiting) = slot.facts().waiting.join();
-        if edge.is_none() && waiting > most {
-            return Err(CallError::TooManyWaiting { module: slot.module().clone(), most });
+        if edge.is_none() && waiting > max {
+            return Err(CallError::QueueFull { module: slot.module().clone(), max });
         }
         Ok(Self { slot, until, since: Instant::now(), counted, edge })
     }
@@ -67,12 +67,12 @@ impl<'a> ModuleWait<'a> {
     ) -> Result<(), CallError> {
         let until = if starts { None } else { self.until };
         if until.is_some_and(|until| until <= Instant::now()) {
-            return Err(CallError::Nowhere { module: self.slot.module().clone(), epoch: self.slot.epoch() });
+            return Err(CallError::NoHost { module: self.slot.module().clone(), epoch: self.slot.epoch() });
         }
         #[cfg(outpost_simulation)]
         let _noted = self.slot.facts().waits.note(self.since, starts);
         let Self { slot, counted, edge, .. } = self;
-        let most = if edge.is_none() { slot.facts().queue_limits.most_bytes } else { usize::MAX };
+        let max = if edge.is_none() { slot.facts().queue_limits.max_bytes } else { usize::MAX };
         let until = until.into_iter().chain(wakes).min();
         let over = async {
             match until {
@@ -82,7 +82,7 @@ impl<'a> ModuleWait<'a> {
         };
         tokio::select! {
             biased;
-            () = counted.overflows(|cx| request.read_ahead(cx), most) => Err(CallError::TooMuchWaiting { module: slot.module().clone(), most }),
+            () = counted.overflows(|cx| request.read_ahead(cx), max) => Err(CallError::QueueBytesExceeded { module: slot.module().clone(), max }),
             () = changed => Ok(()),
             // The caller looks again. If the wait was too long, the next wait fails.
             () = over => Ok(()),

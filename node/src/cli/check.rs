@@ -15,7 +15,7 @@ use super::{exit, json, print};
 use crate::{
     BoxError,
     architecture::{Day, Finding, Rules, Structure, excuses},
-    config::{CallersMode, Settings},
+    config::{AuthMode, Settings},
     machine::clock,
     module::program::Program,
     node::{app::App, subscribers},
@@ -24,7 +24,7 @@ use crate::{
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  APP check --set callers.policy=callers.toml
+  APP check --set auth.policy=callers.toml
   APP check --baseline 2030-12-31 >> architecture.toml      excuses today's violations until that day
   APP check --since <(git show main:architecture.toml)      fails if the exceptions have grown
 
@@ -91,7 +91,7 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
     }
     let earlier = args.since.as_deref().map(|path| read(path, Rules::parse)).transpose()?;
     let findings = rules.findings(&violations, today, earlier.as_ref());
-    let policy = settings.callers.policy.as_ref().map(|path| path.display().to_string());
+    let policy = settings.auth.policy.as_ref().map(|path| path.display().to_string());
     let modules = program.calls.len();
     let exceptions = rules.exceptions();
     let events = events(app, program);
@@ -104,7 +104,7 @@ pub(super) fn run(args: &CheckArgs, app: &App, program: &Program, settings: &Set
             events.iter().map(|event| format!("event: {event}\n")).collect::<String>(),
             findings.iter().map(text).collect::<String>(),
             if findings.is_empty() { "ok" } else { "failed" },
-            policy.map_or(", without a callers.policy".to_owned(), |policy| format!(" and {policy}")),
+            policy.map_or(", without an auth.policy".to_owned(), |policy| format!(" and {policy}")),
             findings.len(),
         ),
     });
@@ -132,7 +132,7 @@ fn read<T, E: Into<BoxError>>(path: &Path, parse: impl FnOnce(&str) -> Result<T,
 }
 
 fn policy(app: &App, program: &Program, settings: &Settings) -> Result<Policy, CheckError> {
-    let Some(path) = &settings.callers.policy else { return Ok(Policy::default()) };
+    let Some(path) = &settings.auth.policy else { return Ok(Policy::default()) };
     read(path, |text| {
         let policy = Policy::parse(text)?;
         // CI has neither the keys of tokens nor certificates, so only the policy's names are checked.
@@ -151,7 +151,7 @@ pub(super) fn client_methods(
     let mut methods = BTreeMap::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
         let mut paths = module.exposed().paths();
-        if settings.callers.mode == CallersMode::Enforce {
+        if settings.auth.mode == AuthMode::Enforce {
             paths.retain(|path| !policy.is_closed(name, path));
         }
         if !paths.is_empty() {

@@ -10,7 +10,7 @@ use outpost_placement::StateClass;
 use crate::{App, Module, config::Settings, membership::identity};
 
 /// The folder of such directories, in the working directory.
-const FOLDER: &str = ".outpost-data";
+const DEFAULT_DIR: &str = ".outpost-data";
 
 /// Sets `node.data_dir` for a node that founds its cluster alone. A second such node in one folder gets none, unless
 /// its store would be there. Its start then fails, and says that the directory is in use.
@@ -23,7 +23,7 @@ pub(super) fn choose(app: &App, settings: &mut Settings) {
     if cluster.has_seeds() || cluster.initial_voters.len() > 1 {
         return;
     }
-    let dir = Path::new(FOLDER).join(format!("{}-{}", app.name, settings.node.name));
+    let dir = Path::new(DEFAULT_DIR).join(format!("{}-{}", app.name, settings.node.name));
     let holds_store = settings.store.url.expose().is_empty() && app.modules.iter().any(Module::uses_store);
     match identity::check_free(&dir) {
         Err(error) if !holds_store => tracing::warn!(

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use url::Url;
 
 use super::{
-    CallerSettings, ClientCertificates, ClusterSettings, IngressSettings, PlainGossip, Seed, Settings, TrustSettings,
+    AuthSettings, ClientCertificates, ClusterSettings, IngressSettings, PlaintextGossip, Seed, Settings, TrustSettings,
 };
 
 /// The key of each invalid setting, with the problem.
@@ -27,7 +27,7 @@ impl Settings {
         check_cluster(&self.cluster, &mut faults);
         self.check_listeners(&mut faults);
         check_trust(&self.trust, &mut faults);
-        check_callers(&self.callers, &mut faults);
+        check_auth(&self.auth, &mut faults);
         check_ingress(&self.ingress, &mut faults);
         self.check_output(&mut faults);
         faults.0
@@ -38,7 +38,7 @@ impl Settings {
         for (key, span) in [
             ("node.start_timeout", node.start_timeout),
             ("store.timeout", store.timeout),
-            ("store.keep_answers", store.keep_answers),
+            ("store.dedupe_ttl", store.dedupe_ttl),
             ("checkpoints.timeout", checkpoints.timeout),
             ("cluster.move_timeout", cluster.move_timeout),
             ("ingress.keepalive_interval", ingress.keepalive_interval),
@@ -64,14 +64,22 @@ impl Settings {
 
     fn check_node(&self, faults: &mut Faults) {
         let Self { node, supervision, .. } = self;
-        if node.max_activations == 0 {
-            faults.add("node.max_activations", "must be at least 1");
+        if node.max_concurrent_activations == 0 {
+            faults.add("node.max_concurrent_activations", "must be at least 1");
         }
-        if !(50..=3_600_000).contains(&supervision.stall.get().as_millis()) {
-            faults.add("supervision.stall", "must be from 50ms to 1h: the node looks at its threads every 50ms");
+        if !(50..=3_600_000).contains(&supervision.stall_threshold.get().as_millis()) {
+            faults.add(
+                "supervision.stall_threshold",
+                "must be from 50ms to 1h: the node looks at its threads every 50ms",
+            );
         }
-        if supervision.stuck.get().as_secs() == 0 || supervision.stuck.get() < supervision.stall.get() {
-            faults.add("supervision.stuck", "must be at least 1s, and no shorter than `supervision.stall`");
+        if supervision.stuck_threshold.get().as_secs() == 0
+            || supervision.stuck_threshold.get() < supervision.stall_threshold.get()
+        {
+            faults.add(
+                "supervision.stuck_threshold",
+                "must be at least 1s, and no shorter than `supervision.stall_threshold`",
+            );
         }
         if node.worker_threads > 1024 {
             faults.add("node.worker_threads", "must be 1024 at the most; 0 is one thread a core");
@@ -89,20 +97,20 @@ impl Settings {
     fn check_listeners(&self, faults: &mut Faults) {
         let Self { cluster, trust, ingress, admin, metrics, .. } = self;
         let open = !cluster.listen.is_loopback();
-        if open && !cluster.plaintext_beyond_loopback && trust.is_set() && !trust.seals() {
+        if open && !cluster.allow_plaintext && trust.is_set() && !trust.seals() {
             faults.add(
                 "cluster.listen",
                 "is reachable from other machines, and everybody on the way can read and forge gossip; set \
-                 `trust.gossip_keys` and leave `trust.plain_gossip` alone, or accept the risk with \
-                 `cluster.plaintext_beyond_loopback = true`",
+                 `trust.gossip_keys` and leave `trust.plaintext_gossip` alone, or accept the risk with \
+                 `cluster.allow_plaintext = true`",
             );
         }
-        if open && !cluster.plaintext_beyond_loopback && !trust.is_set() {
+        if open && !cluster.allow_plaintext && !trust.is_set() {
             faults.add(
                 "cluster.listen",
                 "is reachable from other machines, and everybody on the way can read and change calls and placement; \
-                 set `trust.certificate`, `trust.key` and `trust.authorities`, or accept the risk with \
-                 `cluster.plaintext_beyond_loopback = true`",
+                 set `trust.certificate`, `trust.key` and `trust.ca`, or accept the risk with \
+                 `cluster.allow_plaintext = true`",
             );
         }
         if let Some(advertise) = &cluster.advertise {
@@ -119,12 +127,12 @@ impl Settings {
                 .add("cluster.listen", "is not an address that other nodes can reach; set `cluster.advertise` to one");
         }
         let open = !ingress.listen.is_loopback();
-        if open && ingress.tls.is_none() && !ingress.plaintext_beyond_loopback {
+        if open && ingress.tls.is_none() && !ingress.allow_plaintext {
             faults.add(
                 "ingress.listen",
                 "is reachable from other machines, and without TLS everybody on the way can read and change calls; \
                  set `ingress.tls.certificate` and `ingress.tls.key`, or accept the risk with \
-                 `ingress.plaintext_beyond_loopback = true`",
+                 `ingress.allow_plaintext = true`",
             );
         }
         if !admin.listen.is_loopback() && !trust.is_set() {
@@ -135,11 +143,11 @@ impl Settings {
             );
         }
         let open = metrics.listen.is_some_and(|listen| !listen.is_loopback());
-        if open && !metrics.plaintext_beyond_loopback {
+        if open && !metrics.allow_plaintext {
             faults.add(
                 "metrics.listen",
                 "is reachable from other machines, and whoever reaches it can read the names of modules and nodes, and how \
-                 busy they are; accept that with `metrics.plaintext_beyond_loopback = true`",
+                 busy they are; accept that with `metrics.allow_plaintext = true`",
             );
         }
     }
@@ -169,11 +177,11 @@ fn check_cluster(cluster: &ClusterSettings, faults: &mut Faults) {
     if !(50..=10_000).contains(&cluster.gossip_interval.get().as_millis()) {
         faults.add("cluster.gossip_interval", "must be from 50ms to 10s");
     }
-    if !(4.0..=100.0).contains(&cluster.gossip_phi) {
-        faults.add("cluster.gossip_phi", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
+    if !(4.0..=100.0).contains(&cluster.phi_threshold) {
+        faults.add("cluster.phi_threshold", "must be from 4.0 to 100.0; 12.0 suits an interval of 500ms");
     }
-    if cluster.max_moves == 0 {
-        faults.add("cluster.max_moves", "must be at least 1, or nothing can move");
+    if cluster.max_concurrent_moves == 0 {
+        faults.add("cluster.max_concurrent_moves", "must be at least 1, or nothing can move");
     }
     if cluster.handover_timeout.get() <= cluster.seal_timeout.get() {
         faults.add(
@@ -181,8 +189,8 @@ fn check_cluster(cluster: &ClusterSettings, faults: &mut Faults) {
             "must be longer than `cluster.seal_timeout`, which is a part of it: raise both",
         );
     }
-    if !(1..=300).contains(&cluster.lease.get().as_secs()) {
-        faults.add("cluster.lease", "must be from 1s to 5m");
+    if !(1..=300).contains(&cluster.lease_duration.get().as_secs()) {
+        faults.add("cluster.lease_duration", "must be from 1s to 5m");
     }
     for seed in &cluster.seeds {
         if let Err(error) = Seed::parse(seed) {
@@ -196,37 +204,32 @@ fn check_cluster(cluster: &ClusterSettings, faults: &mut Faults) {
 }
 
 fn check_trust(trust: &TrustSettings, faults: &mut Faults) {
-    for (key, path) in [
-        ("trust.certificate", &trust.certificate),
-        ("trust.key", &trust.key),
-        ("trust.authorities", &trust.authorities),
-    ] {
-        if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.authorities.is_some()) {
+    for (key, path) in [("trust.certificate", &trust.certificate), ("trust.key", &trust.key), ("trust.ca", &trust.ca)] {
+        if path.is_none() && (trust.certificate.is_some() || trust.key.is_some() || trust.ca.is_some()) {
             faults.add(key, "is missing: a certificate, its key and the authorities go together");
         }
     }
-    if trust.revocations.is_some() && trust.authorities.is_none() {
-        faults.add("trust.revocations", "is of use only with `trust.authorities`");
+    if trust.crl.is_some() && trust.ca.is_none() {
+        faults.add("trust.crl", "is of use only with `trust.ca`");
     }
-    if trust.plain_gossip != PlainGossip::Refuse && trust.gossip_keys.is_none() {
-        faults.add("trust.plain_gossip", "is of use only with `trust.gossip_keys`");
+    if trust.plaintext_gossip != PlaintextGossip::Reject && trust.gossip_keys.is_none() {
+        faults.add("trust.plaintext_gossip", "is of use only with `trust.gossip_keys`");
     }
 }
 
-fn check_callers(callers: &CallerSettings, faults: &mut Faults) {
-    if let Some(tokens) = &callers.tokens {
-        if tokens.issuer.is_empty() {
-            faults
-                .add("callers.tokens.issuer", "must name the one whose tokens are believed, as their claim `iss` does");
+fn check_auth(auth: &AuthSettings, faults: &mut Faults) {
+    if let Some(jwt) = &auth.jwt {
+        if jwt.issuer.is_empty() {
+            faults.add("auth.jwt.issuer", "must name the one whose tokens are believed, as their claim `iss` does");
         }
-        if tokens.audiences.is_empty() || tokens.audiences.iter().any(String::is_empty) {
-            faults.add("callers.tokens.audiences", "must name whom tokens have to be for, as their claim `aud` does");
+        if jwt.audiences.is_empty() || jwt.audiences.iter().any(String::is_empty) {
+            faults.add("auth.jwt.audiences", "must name whom tokens have to be for, as their claim `aud` does");
         }
-        if tokens.algorithms.is_empty() {
-            faults.add("callers.tokens.algorithms", "must name one at least, such as \"ES256\"");
+        if jwt.algorithms.is_empty() {
+            faults.add("auth.jwt.algorithms", "must name one at least, such as \"ES256\"");
         }
-        if tokens.leeway.get().as_secs() > 600 {
-            faults.add("callers.tokens.leeway", "must be 10m at the most");
+        if jwt.leeway.get().as_secs() > 600 {
+            faults.add("auth.jwt.leeway", "must be 10m at the most");
         }
     }
 }
@@ -234,15 +237,15 @@ fn check_callers(callers: &CallerSettings, faults: &mut Faults) {
 fn check_ingress(ingress: &IngressSettings, faults: &mut Faults) {
     if let Some(tls) = &ingress.tls
         && tls.client_certificates == ClientCertificates::Required
-        && tls.client_authorities.is_none()
+        && tls.client_ca.is_none()
     {
-        faults.add("ingress.tls.client_authorities", "is missing: nobody could show a certificate that is believed");
+        faults.add("ingress.tls.client_ca", "is missing: nobody could show a certificate that is believed");
     }
     if let Some(tls) = &ingress.tls
-        && tls.client_revocations.is_some()
-        && tls.client_authorities.is_none()
+        && tls.client_crl.is_some()
+        && tls.client_ca.is_none()
     {
-        faults.add("ingress.tls.client_revocations", "is of use only with `ingress.tls.client_authorities`");
+        faults.add("ingress.tls.client_crl", "is of use only with `ingress.tls.client_ca`");
     }
     if ingress.max_connections == 0 {
         faults.add("ingress.max_connections", "must be at least 1, or no client can connect");

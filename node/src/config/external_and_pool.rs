@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use outpost_proto::external::Address;
 use serde::{Deserialize, Serialize};
 
-use super::{Settings, Size};
+use super::{ByteSize, Settings};
 
 /// Settings for a module while it is outside the program. The node reads the files again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,17 +14,17 @@ pub(crate) struct ExternalSettings {
     /// The address of the service, if the placement names none.
     pub(crate) address: Option<String>,
     /// Certificates of the authorities that may sign the service's certificate, in PEM. Without it, those of the system.
-    pub(crate) authorities: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// The certificate chain that the node shows to the service, in PEM.
     pub(crate) certificate: Option<PathBuf>,
     /// The private key of that certificate, in PEM.
     pub(crate) key: Option<PathBuf>,
     /// A file with a bearer token. It replaces the `authorization` of each call.
-    pub(crate) token: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
     /// The name in the service's certificate, if it is not that of the address.
     pub(crate) server_name: Option<String>,
     /// The largest message that the service may answer with. Without it, `ingress.max_message_size`.
-    pub(crate) max_message_size: Option<Size>,
+    pub(crate) max_message_size: Option<ByteSize>,
     /// Whether the node leaves out the comparison by server reflection.
     pub(crate) skip_reflection: bool,
 }

@@ -21,13 +21,13 @@ const ELSEWHERE: [&str; 5] = ["CONFIG", "NODE", "CONTEXT", "CONTEXTS", "TOKEN_FI
 /// The sources of settings. The caller passes them in, so nothing here reads the process's environment.
 ///
 /// ```
-/// let sources = outpost::Sources::on_free_ports().set("node.name", "node-2");
+/// let sources = outpost::ConfigSources::on_free_ports().set("node.name", "node-2");
 /// let settings = outpost::App::new("shop", "1.0.0").settings(&sources)?;
 /// assert!(settings.iter().any(|setting| setting.key == "node.name"));
 /// # Ok::<_, outpost::StartError>(())
 /// ```
 #[derive(Debug, Clone, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// The TOML file.
     pub file: Option<PathBuf>,
     /// Environment variables. Those without the prefix `OUTPOST_` or `OTEL_` are ignored.
@@ -38,7 +38,7 @@ pub struct Sources {
     pub defaults: Vec<(String, String)>,
 }
 
-impl Sources {
+impl ConfigSources {
     /// Returns the defaults, but with any free ports, so that tests do not collide.
     #[must_use]
     pub fn on_free_ports() -> Self {
@@ -99,7 +99,7 @@ pub(crate) struct Layers {
 }
 
 impl Layers {
-    pub(crate) fn merge(sources: &Sources, modules: &[&str]) -> Result<(Table, Self), Vec<ConfigError>> {
+    pub(crate) fn merge(sources: &ConfigSources, modules: &[&str]) -> Result<(Table, Self), Vec<ConfigError>> {
         let mut tree = Table::new();
         let mut layers = Self::default();
         if let Some(path) = &sources.file {

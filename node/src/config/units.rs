@@ -12,15 +12,15 @@ use toml::Value;
 /// A duration, written `"10s"`, `"1m 30s"` or `"250ms"`.
 ///
 /// ```
-/// # use outpost::config::Span;
-/// let pause: Span = serde_json::from_str(r#""1m 30s""#)?;
+/// # use outpost::config::HumanDuration;
+/// let pause: HumanDuration = serde_json::from_str(r#""1m 30s""#)?;
 /// assert_eq!(pause.get().as_secs(), 90);
 /// # Ok::<_, serde_json::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span(Duration);
+pub struct HumanDuration(Duration);
 
-impl Span {
+impl HumanDuration {
     /// Makes a duration of whole seconds.
     #[must_use]
     pub const fn seconds(seconds: u64) -> Self {
@@ -44,7 +44,7 @@ impl Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         humantime::format_duration(self.0).fmt(f)
     }
@@ -53,15 +53,15 @@ impl fmt::Display for Span {
 /// A number of bytes, written `"4MiB"`, `"64KiB"` or `4096`.
 ///
 /// ```
-/// # use outpost::config::Size;
-/// let limit: Size = serde_json::from_str(r#""64KiB""#)?;
+/// # use outpost::config::ByteSize;
+/// let limit: ByteSize = serde_json::from_str(r#""64KiB""#)?;
 /// assert_eq!(limit.bytes(), 65_536);
 /// # Ok::<_, serde_json::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Size(u64);
+pub struct ByteSize(u64);
 
-impl Size {
+impl ByteSize {
     /// Makes a size from units of 1,024 bytes.
     #[must_use]
     pub const fn kibibytes(count: u64) -> Self {
@@ -86,7 +86,7 @@ impl Size {
     }
 }
 
-impl fmt::Display for Size {
+impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (shift, unit) in [(30, "GiB"), (20, "MiB"), (10, "KiB")] {
             if self.0 != 0 && self.0.trailing_zeros() >= shift {
@@ -145,15 +145,15 @@ macro_rules! as_text {
 }
 
 as_text!(
-    Span,
-    |value| humantime::parse_duration(value.as_str()?).ok().map(Span),
+    HumanDuration,
+    |value| humantime::parse_duration(value.as_str()?).ok().map(HumanDuration),
     "expected a length of time: a number and a unit in quotes, such as \"10s\", \"1m 30s\" or \"250ms\""
 );
 as_text!(
-    Size,
+    ByteSize,
     |value| match value {
-        Value::Integer(bytes) => u64::try_from(*bytes).ok().map(Size),
-        other => other.as_str()?.parse::<bytesize::ByteSize>().ok().map(|size| Size(size.as_u64())),
+        Value::Integer(bytes) => u64::try_from(*bytes).ok().map(ByteSize),
+        other => other.as_str()?.parse::<bytesize::ByteSize>().ok().map(|size| ByteSize(size.as_u64())),
     },
     "expected a number of bytes: a number, or a number and a unit in quotes, such as \"4MiB\" or \"64KiB\""
 );
@@ -176,19 +176,19 @@ mod tests {
     #[test]
     fn printed_values_with_units_parse_back() {
         for text in ["10s", "1m 30s", "250ms", "1h"] {
-            assert_eq!(round_trip::<Span>(text), text);
+            assert_eq!(round_trip::<HumanDuration>(text), text);
         }
         for (text, printed) in [("4MiB", "4MiB"), ("1024", "1KiB"), ("1500B", "1500B"), ("1GB", "1000000000B")] {
-            assert_eq!(round_trip::<Size>(text), printed);
+            assert_eq!(round_trip::<ByteSize>(text), printed);
         }
         assert_eq!(round_trip::<Listen>("[::1]:0"), "[::1]:0");
     }
 
     #[test]
     fn invalid_value_error_shows_a_valid_example() {
-        let error = Value::Integer(10).try_into::<Span>().unwrap_err();
+        let error = Value::Integer(10).try_into::<HumanDuration>().unwrap_err();
         assert!(error.to_string().contains("\"10s\""), "{error}");
-        let error = Value::String("lots".into()).try_into::<Size>().unwrap_err();
+        let error = Value::String("lots".into()).try_into::<ByteSize>().unwrap_err();
         assert!(error.to_string().contains("\"4MiB\""), "{error}");
         let error = Value::String("localhost:80".into()).try_into::<Listen>().unwrap_err();
         assert!(error.to_string().contains("127.0.0.1:7000"), "{error}");

@@ -201,11 +201,11 @@ impl Leader {
         // Another leader makes its own plan. The iterator is lazy, so this is checked before each proposal.
         let others = others.into_iter().take_while(|_| self.log.leadership().borrow().is_me);
         stream::iter(others).map(|command| self.propose_one(command, None)).buffer_unordered(IN_FLIGHT).count().await;
-        let mut take_overs = Vec::new();
+        let mut failovers = Vec::new();
         for (silent, commands) in by_silent {
-            take_overs.extend(Command::batched(commands).into_iter().map(|command| (command, silent.clone())));
+            failovers.extend(Command::batched(commands).into_iter().map(|command| (command, silent.clone())));
         }
-        self.take_over(take_overs).await
+        self.take_over(failovers).await
     }
 
     async fn take_over(&self, mut commands: Vec<(Command, BTreeSet<Incarnation>)>) -> Vec<(Incarnation, u64)> {
@@ -256,7 +256,7 @@ impl Leader {
                 tracing::debug!(%module, change = text, "placement changed");
                 self.log.tell_loss(index);
             }
-            Ok(Err(refused)) => tracing::debug!(%module, %refused, "the placement has moved on"),
+            Ok(Err(refused)) => tracing::debug!(%module, reason = %refused, "the placement has moved on"),
             Err(error) => {
                 tracing::warn!(%module, %error, "the placement log did not take a change");
                 if matches!(error, ProposeError::Unknown { .. }) {
@@ -330,8 +330,8 @@ impl Moves {
                     .source()
                     .map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node));
                 let Some(from) = from.cloned() else { continue };
-                let begun = MoveInProgress { since: now, from, to: moving.to.node.clone(), handed_over: false };
-                let mut seen = self.seen.remove(&key).unwrap_or(begun);
+                let started = MoveInProgress { since: now, from, to: moving.to.node.clone(), handed_over: false };
+                let mut seen = self.seen.remove(&key).unwrap_or(started);
                 seen.handed_over |= assignment.source().is_some();
                 under_way.insert(key, seen);
             }

@@ -69,11 +69,11 @@ pub(crate) async fn keep(
         let asked_at = CoarseInstant::now();
         let revocations = end.revocations();
         // The previous lease may end during this renewal.
-        let answer = {
+        let response = {
             let renewal = async {
                 tokio::select! {
                     biased;
-                    answer = renew(&log, &mut state, obeyed.load(Ordering::SeqCst)) => answer,
+                    response = renew(&log, &mut state, obeyed.load(Ordering::SeqCst)) => response,
                     Ok(()) = leadership.changed() => RenewalOutcome::Elsewhere,
                 }
             };
@@ -81,7 +81,7 @@ pub(crate) async fn keep(
             match until {
                 None => renewal.await,
                 Some(over) => match timeout_at(over, renewal.as_mut()).await {
-                    Ok(answer) => answer,
+                    Ok(response) => response,
                     Err(_) => {
                         lost(&held);
                         until = None;
@@ -90,7 +90,7 @@ pub(crate) async fn keep(
                 },
             }
         };
-        let granted = match answer {
+        let granted = match response {
             // The lease counts from the request, and the answer may have taken longer than the lease lasts.
             RenewalOutcome::Granted if asked.elapsed() < usable => {
                 if let Some(term) = end.grant(asked_at + usable, revocations) {

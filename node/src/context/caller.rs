@@ -25,7 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::{CallContext, call_path::CallPath, trace::Trace};
-use crate::security::Client;
+use crate::security::ClientIdentity;
 
 /// The caller of a module's method.
 ///
@@ -40,7 +40,7 @@ use crate::security::Client;
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
-    client: Option<Arc<Client>>,
+    client: Option<Arc<ClientIdentity>>,
     call_path: CallPath,
 }
 
@@ -59,14 +59,14 @@ impl Caller {
     /// module began the call by itself. So `None` does not prove that the call comes from within. To keep clients out,
     /// leave the method out of [`public_methods`](crate::Module::public_methods).
     #[must_use]
-    pub fn client(&self) -> Option<&Client> {
+    pub fn client(&self) -> Option<&ClientIdentity> {
         self.client.as_deref()
     }
 
     /// Returns whether the call has come through a module, the one that serves it included. `false` is certain. `true`
     /// may stand for another module, whose name shares the same one of 128 bits: never admit a caller because of it.
     #[must_use]
-    pub fn may_have_come_through(&self, module: &str) -> bool {
+    pub fn may_have_passed_through(&self, module: &str) -> bool {
         self.call_path.may_have(CallPath::of(module))
     }
 }
@@ -74,7 +74,7 @@ impl Caller {
 /// The facts about a call that are too large for its context.
 #[derive(Debug, Clone, Default)]
 struct Baggage {
-    client: Option<Arc<Client>>,
+    client: Option<Arc<ClientIdentity>>,
     entities: Vec<Entity>,
     trace: Option<Trace>,
 }
@@ -96,7 +96,7 @@ impl BaggageId {
     }
 
     /// Returns the client, while a call holds it.
-    pub(crate) fn client(self) -> Option<Arc<Client>> {
+    pub(crate) fn client(self) -> Option<Arc<ClientIdentity>> {
         held().get(&self)?.client.clone()
     }
 
@@ -136,7 +136,7 @@ impl BaggageGuard {
         Self(id)
     }
 
-    pub(crate) fn of(client: Arc<Client>) -> Self {
+    pub(crate) fn of(client: Arc<ClientIdentity>) -> Self {
         Self::new(Baggage { client: Some(client), ..Baggage::default() })
     }
 
@@ -147,7 +147,7 @@ impl BaggageGuard {
             return None;
         }
         let EntityChain { entities } = EntityChain::decode(&**entities).unwrap_or_default();
-        Some(Self::new(Baggage { client: Client::decode(client.clone()).map(Arc::new), entities, trace: None }))
+        Some(Self::new(Baggage { client: ClientIdentity::decode(client.clone()).map(Arc::new), entities, trace: None }))
     }
 
     /// Holds baggage for longer than the call that it came with.
@@ -184,14 +184,14 @@ mod tests {
     use super::*;
 
     fn held(name: &str) -> BaggageGuard {
-        BaggageGuard::of(Arc::new(Client::new(Some(name.to_owned()), None)))
+        BaggageGuard::of(Arc::new(ClientIdentity::new(Some(name.to_owned()), None)))
     }
 
     #[test]
     fn caller_is_empty_outside_a_call() {
         let caller = Caller::current();
         assert!(caller.client().is_none());
-        assert!(!caller.may_have_come_through("cart"));
+        assert!(!caller.may_have_passed_through("cart"));
     }
 
     #[test]
@@ -199,9 +199,9 @@ mod tests {
         let client = held("web");
         let context = CallContext::arrived(0, CallPath::of("cart"), Some(client.id()));
         let caller = context.within(CallPath::of("orders")).enter(Caller::current);
-        assert_eq!(caller.client().and_then(Client::certificate), Some("web"));
-        assert!(caller.may_have_come_through("cart") && caller.may_have_come_through("orders"));
-        assert!(!caller.may_have_come_through("payment"));
+        assert_eq!(caller.client().and_then(ClientIdentity::certificate), Some("web"));
+        assert!(caller.may_have_passed_through("cart") && caller.may_have_passed_through("orders"));
+        assert!(!caller.may_have_passed_through("payment"));
     }
 
     #[test]

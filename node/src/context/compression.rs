@@ -31,8 +31,8 @@ impl Encoding {
         }
     }
 
-    /// Returns the plain message, if it has at most `most` bytes. No bytes stand for an empty message.
-    pub(crate) fn decompress(self, mut message: &[u8], most: usize) -> Result<Vec<u8>, CallError> {
+    /// Returns the plain message, if it has at most `max` bytes. No bytes stand for an empty message.
+    pub(crate) fn decompress(self, mut message: &[u8], max: usize) -> Result<Vec<u8>, CallError> {
         let mut plain = Vec::new();
         if message.is_empty() {
             return Ok(plain);
@@ -42,17 +42,17 @@ impl Encoding {
             Self::Deflate => Box::new(ZlibDecoder::new(&mut message)),
             Self::Zstd => Box::new(zstd::Decoder::with_buffer(&mut message).map_err(damaged)?),
         };
-        decoder.take((most as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
-        if plain.len() > most {
-            return Err(CallError::TooLarge { most });
+        decoder.take((max as u64).saturating_add(1)).read_to_end(&mut plain).map_err(damaged)?;
+        if plain.len() > max {
+            return Err(CallError::RequestTooLarge { max });
         }
         if !message.is_empty() {
-            return Err(CallError::BadCompression(format!("{} bytes follow its end", message.len())));
+            return Err(CallError::InvalidCompression(format!("{} bytes follow its end", message.len())));
         }
         Ok(plain)
     }
 }
 
 fn damaged(error: std::io::Error) -> CallError {
-    CallError::BadCompression(error.to_string())
+    CallError::InvalidCompression(error.to_string())
 }

@@ -47,16 +47,16 @@ pub(crate) fn write(deadline: Instant, headers: &mut HeaderMap) {
 /// the future by reference, since it is too large to move.
 pub(crate) fn within<T, E: From<CallError>>(
     deadline: Option<Instant>,
-    mut answer: Pin<&mut impl Future<Output = Result<T, E>>>,
+    mut response: Pin<&mut impl Future<Output = Result<T, E>>>,
 ) -> impl Future<Output = Result<T, E>> {
     // Many calls end at their first poll, so only a call that waits gets a timer.
     let mut timer = None;
     poll_fn(move |cx| {
-        let Some(deadline) = deadline else { return answer.as_mut().poll(cx) };
+        let Some(deadline) = deadline else { return response.as_mut().poll(cx) };
         if timer.is_none() && deadline <= Instant::now() {
             return Poll::Ready(Err(CallError::DeadlineExceeded.into()));
         }
-        let polled = answer.as_mut().poll(cx);
+        let polled = response.as_mut().poll(cx);
         if polled.is_ready() {
             return polled;
         }

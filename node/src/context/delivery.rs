@@ -57,7 +57,7 @@ impl Deliveries {
     }
 
     /// Returns whether instances keep the answers of some method.
-    pub(crate) fn keep_answers(&self) -> bool {
+    pub(crate) fn needs_dedupe_cache(&self) -> bool {
         self.0.load().iter().flat_map(|methods| methods.values()).any(|method| method.delivery == Delivery::Dedupe)
     }
 
@@ -96,7 +96,7 @@ pub(crate) fn identify(headers: &mut HeaderMap, needed: bool) -> Result<(), Call
         }
         (None, _) => Ok(()),
         (Some(id), None) if is_valid(id) => Ok(()),
-        (Some(_), _) => Err(CallError::BadCallId { most: MAX_ID }),
+        (Some(_), _) => Err(CallError::InvalidCallId { max: MAX_ID }),
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
         let long = "x".repeat(MAX_ID + 1);
         for bad in [&["one", "two"][..], &[""], &["two words"], &[long.as_str()], &["tab\t"]] {
             for needed in [true, false] {
-                assert!(matches!(identified(bad, needed), Err(CallError::BadCallId { .. })), "{bad:?}");
+                assert!(matches!(identified(bad, needed), Err(CallError::InvalidCallId { .. })), "{bad:?}");
             }
         }
         assert!(identified(&[&long[1..]], true).is_ok());

@@ -25,32 +25,32 @@ pub(crate) enum CallError {
     #[error("no module serves `{0}`")]
     UnknownService(String),
     #[error("`{0}` is not the path of a gRPC method; a path reads /package.Service/Method")]
-    NotAMethod(String),
+    InvalidPath(String),
     #[error("{0}")]
     Denied(#[from] CallDenial),
     #[error("module `{module}` has stopped")]
-    Stopped { module: ModuleName, epoch: Option<Epoch> },
+    ModuleStopped { module: ModuleName, epoch: Option<Epoch> },
     #[error(
         "this node closes the connection before the call to module `{module}` has finished: see `node.stop_timeout`, and \
          `max_connection_age_grace`, `max_connections` and `max_response_bytes` in [ingress]"
     )]
-    NodeStops { module: ModuleName },
+    NodeStopping { module: ModuleName },
     #[error("this node stops, and module `{module}` is elsewhere; the stream can be opened again")]
-    StreamEnds { module: ModuleName },
+    StreamClosed { module: ModuleName },
     #[error("factories wait for each other: {}", chain(.0))]
-    WaitCycle(Vec<ModuleName>),
+    StartupDeadlock(Vec<ModuleName>),
     #[error("calls are nested more than {0} deep: modules call each other without an end")]
-    TooDeep(u8),
+    CallDepthExceeded(u8),
     #[error("the module answered with an error of code OK")]
-    ErrorWithoutCode,
+    InvalidStatus,
     #[error("a service of module `{module}` failed: {error}")]
     Service { module: ModuleName, error: String },
     #[error("module `{module}` is unavailable; `outpost status` shows why")]
-    Nowhere { module: ModuleName, epoch: Option<Epoch> },
-    #[error("module `{module}` is unavailable and its queue is full ({most} calls, `cluster.max_waiting_calls`)")]
-    TooManyWaiting { module: ModuleName, most: usize },
-    #[error("module `{module}` is unavailable and its queue is full ({most} bytes, `cluster.max_waiting_bytes`)")]
-    TooMuchWaiting { module: ModuleName, most: usize },
+    NoHost { module: ModuleName, epoch: Option<Epoch> },
+    #[error("module `{module}` is unavailable and its queue is full ({max} calls, `cluster.max_waiting_calls`)")]
+    QueueFull { module: ModuleName, max: usize },
+    #[error("module `{module}` is unavailable and its queue is full ({max} bytes, `cluster.max_waiting_bytes`)")]
+    QueueBytesExceeded { module: ModuleName, max: usize },
     #[error(
         "module `{module}` is over its budget: {exceeded}; change the budget in [module.{module}] of the placement, or \
          where the module is registered"
@@ -58,15 +58,15 @@ pub(crate) enum CallError {
     OverBudget { module: ModuleName, exceeded: BudgetLimit },
     #[error(
         "the threads for module `{module}` are overloaded, and would not answer within the deadline: the call has waited \
-         for {waited:.0?} (`supervision.shed`)"
+         for {waited:.0?} (`supervision.load_shedding`)"
     )]
     Overloaded { module: ModuleName, waited: Duration },
     #[error("module `{module}` is not on this node")]
-    NotHere { module: ModuleName, epoch: Option<Epoch> },
+    WrongNode { module: ModuleName, epoch: Option<Epoch> },
     #[error("the call is for another cluster than this node's")]
-    OtherCluster,
+    WrongCluster,
     #[error("module `{module}` moves or restarts, and the call had not ended in time")]
-    Cut { module: ModuleName, epoch: Epoch },
+    CancelledByMove { module: ModuleName, epoch: Epoch },
     #[error("module `{module}` moves or restarts; the stream can be opened again")]
     Moved { module: ModuleName, epoch: Epoch },
     #[error("this node has lost its lease, and another node may own module `{module}` by now")]
@@ -74,50 +74,52 @@ pub(crate) enum CallError {
     #[error("a former owner of module `{module}` responded, and another node owns the module now")]
     Fenced { module: ModuleName, epoch: Epoch },
     #[error("lost the connection to the node that serves module `{module}` before the call finished")]
-    Broken { module: ModuleName, node: NodeId, epoch: Option<Epoch> },
+    ConnectionLost { module: ModuleName, node: NodeId, epoch: Option<Epoch> },
     #[error("lost the connection to the server of module `{module}` before the call finished")]
-    ExternalBroken { module: ModuleName, server: std::net::SocketAddr },
+    ExternalConnectionLost { module: ModuleName, server: std::net::SocketAddr },
     #[error(
         "two hosts of module `{module}` were lost while they ran this call to {method}; it may have crashed them, so it is \
          not sent to a third"
     )]
-    HostsLost { module: ModuleName, method: String },
+    PoisonCall { module: ModuleName, method: String },
     #[error("the address of external module `{module}` leads back to this cluster; give it another address")]
-    Loop { module: ModuleName },
-    #[error("pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost why {module}`")]
+    RoutingLoop { module: ModuleName },
+    #[error(
+        "pool `{module}` has no free host (hosts: {hosts}), and {exceeded}; see `outpost module describe {module}`"
+    )]
     PoolFull { module: ModuleName, hosts: usize, exceeded: BudgetLimit },
-    #[error("`outpost-call-id` is not one value of 1 to {most} printable ASCII characters")]
-    BadCallId { most: usize },
-    #[error("the call's headers have {size} bytes; this node takes {most} (`ingress.max_header_list_size`)")]
-    HeadersTooLarge { size: usize, most: usize },
-    #[error("the request is larger than {most} bytes (`ingress.max_message_size`)")]
-    TooLarge { most: usize },
-    #[error("module `{module}` has answered with more than {most} bytes (`external.{module}.max_message_size`)")]
-    AnswerTooLarge { module: ModuleName, most: usize },
+    #[error("`outpost-call-id` is not one value of 1 to {max} printable ASCII characters")]
+    InvalidCallId { max: usize },
+    #[error("the call's headers have {size} bytes; this node takes {max} (`ingress.max_header_list_size`)")]
+    HeadersTooLarge { size: usize, max: usize },
+    #[error("the request is larger than {max} bytes (`ingress.max_message_size`)")]
+    RequestTooLarge { max: usize },
+    #[error("module `{module}` has answered with more than {max} bytes (`external.{module}.max_message_size`)")]
+    ResponseTooLarge { module: ModuleName, max: usize },
     #[error(
-        "this node has no room for the request: unanswered requests may take {most} bytes (`ingress.max_request_bytes`)"
+        "this node has no room for the request: unanswered requests may take {max} bytes (`ingress.max_request_bytes`)"
     )]
-    NoRoom { most: usize },
+    RequestBufferFull { max: usize },
     #[error(
-        "this node takes {most} WebSockets and event streams (`ingress.max_sockets`), and seven eighths of that from one client"
+        "this node takes {max} WebSockets and event streams (`ingress.max_sockets`), and seven eighths of that from one client"
     )]
-    TooManySockets { most: usize },
+    TooManySockets { max: usize },
     #[error("the request's message has not come within {} (`ingress.message_timeout`)", humantime::format_duration(*.0))]
-    SlowRequest(Duration),
+    RequestTimeout(Duration),
     #[error("the method takes exactly one message, and the request has {0}")]
-    NotOneMessage(&'static str),
+    InvalidMessageCount(&'static str),
     #[error("a message has the flag of compression, but the request names no encoding")]
-    NoEncoding,
+    MissingEncoding,
     #[error("module `{module}` has no method `{path:.200}` in the `.proto` file that this node was built with")]
     UnknownMethod { module: ModuleName, path: String },
     #[error(
-        "module `{module}` already runs {most} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
+        "module `{module}` already runs {max} calls of methods with `DEDUPE`, the limit (`cluster.dedupe_entries`)"
     )]
-    TooManyKept { module: ModuleName, most: usize },
+    DedupeFull { module: ModuleName, max: usize },
     #[error("module `{module}` has run this call, and its answer was too large to keep (`cluster.dedupe_bytes`)")]
-    AnswerNotKept { module: ModuleName },
+    ResponseNotCached { module: ModuleName },
     #[error("another node sent a call that this one can't read: {0}")]
-    Malformed(String),
+    MalformedCall(String),
     #[error(
         "module `{module}` was restored from a checkpoint that was written while this call ran: the state may contain \
          the call's effect"
@@ -126,35 +128,35 @@ pub(crate) enum CallError {
     #[error("the call did not finish within {} after its last caller had gone", humantime::format_duration(*.0))]
     Abandoned(Duration),
     #[error("the request's key `{field}` {problem}")]
-    BadKey { field: String, problem: &'static str },
+    InvalidKey { field: String, problem: &'static str },
     #[error("the request can't be decompressed: {0}")]
-    BadCompression(String),
+    InvalidCompression(String),
     #[error("the request is compressed with `{0:.40}`, which this node can't read; use gzip, deflate or zstd")]
     UnknownEncoding(String),
     #[error("the request can't be read: {0}")]
-    BadRequest(String),
+    InvalidRequest(String),
     #[error("the module's response can't be read: {0}")]
-    BadResponse(String),
+    InvalidResponse(String),
     #[error("module `{module}` may have lost the answer of an earlier try of this call, and does not run it again")]
-    Forgotten { module: ModuleName },
+    ResponseEvicted { module: ModuleName },
     #[error("{0}")]
     EntityBusy(String),
     #[error("{0}")]
-    EntitiesFull(String),
+    EntityLimit(String),
     #[error("entities call each other in a circle: {0}; let a reminder make one of the calls")]
-    EntityCircle(String),
+    EntityDeadlock(String),
     #[error("the store of `{module}` has failed to load the entity; `outpost status` has its error")]
-    NotLoaded { module: ModuleName },
+    LoadFailed { module: ModuleName },
     #[error("the store of `{module}` has failed to save the entity; `outpost status` has its error")]
-    NotSaved { module: ModuleName },
+    CommitUnconfirmed { module: ModuleName },
     #[error("the store of `{module}` does not answer; `outpost status` has its error")]
-    StoreAway { module: ModuleName },
+    StoreUnreachable { module: ModuleName },
     #[error("module `{module}` has not saved the change, and has undone it: {problem}")]
-    Unsavable { module: ModuleName, problem: String },
+    UnserializableState { module: ModuleName, problem: String },
     #[error("module `{module}` has run this call, and its entity has not kept the answer")]
-    EntityAnswerNotKept { module: ModuleName },
+    EntityResponseNotCached { module: ModuleName },
     #[error("the reminder has fired already, or was cancelled")]
-    NoFiring,
+    StaleReminder,
 }
 
 /// The part of a budget that has no room for a call.
@@ -216,68 +218,68 @@ impl CallError {
         use headers::{NOT_EXECUTED as NO, UNKNOWN as MAYBE};
         // No `_` arm, so a new variant must choose here.
         match self {
-            Self::DeadlineExceeded => (Code::DeadlineExceeded, MAYBE, "deadline"),
+            Self::DeadlineExceeded => (Code::DeadlineExceeded, MAYBE, "deadline-exceeded"),
             Self::Panicked => (Code::Internal, MAYBE, "panicked"),
-            Self::ErrorWithoutCode => (Code::Internal, MAYBE, "error-without-code"),
+            Self::InvalidStatus => (Code::Internal, MAYBE, "invalid-status"),
             Self::Service { .. } => (Code::Internal, MAYBE, "service-failed"),
             Self::UnknownService(_) => (Code::Unimplemented, NO, "unknown-service"),
-            Self::NotAMethod(_) => (Code::Unimplemented, NO, "not-a-method"),
-            Self::Denied(CallDenial::Token(_)) => (Code::Unauthenticated, NO, "bad-token"),
+            Self::InvalidPath(_) => (Code::Unimplemented, NO, "invalid-path"),
+            Self::Denied(CallDenial::Token(_)) => (Code::Unauthenticated, NO, "invalid-token"),
             Self::Denied(CallDenial::Expired) => (Code::Unauthenticated, NO, "expired-certificate"),
             Self::Denied(CallDenial::Nameless(_)) => (Code::Unauthenticated, NO, "unauthenticated"),
             Self::Denied(CallDenial::Private { .. } | CallDenial::Client { .. }) => {
-                (Code::PermissionDenied, NO, "not-for-clients")
+                (Code::PermissionDenied, NO, "client-denied")
             }
-            Self::Denied(CallDenial::Module { .. }) => (Code::PermissionDenied, NO, "not-for-module"),
+            Self::Denied(CallDenial::Module { .. }) => (Code::PermissionDenied, NO, "module-denied"),
             // The module may run on another node, or here again soon.
-            Self::Stopped { .. } => (Code::Unavailable, NO, "stopped"),
-            Self::Nowhere { .. } => (Code::Unavailable, NO, "nowhere"),
-            Self::NotHere { .. } | Self::OtherCluster => (Code::Unavailable, NO, "not-here"),
-            Self::NodeStops { .. } | Self::StreamEnds { .. } => (Code::Unavailable, MAYBE, "node-stops"),
-            Self::Loop { .. } => (Code::FailedPrecondition, NO, "loop"),
+            Self::ModuleStopped { .. } => (Code::Unavailable, NO, "module-stopped"),
+            Self::NoHost { .. } => (Code::Unavailable, NO, "no-host"),
+            Self::WrongNode { .. } | Self::WrongCluster => (Code::Unavailable, NO, "wrong-node"),
+            Self::NodeStopping { .. } | Self::StreamClosed { .. } => (Code::Unavailable, MAYBE, "node-stopping"),
+            Self::RoutingLoop { .. } => (Code::FailedPrecondition, NO, "routing-loop"),
             Self::PoolFull { .. } => (Code::ResourceExhausted, NO, "pool-full"),
-            Self::Broken { .. } | Self::ExternalBroken { .. } => (Code::Unavailable, MAYBE, "broken"),
+            Self::ConnectionLost { .. } | Self::ExternalConnectionLost { .. } => {
+                (Code::Unavailable, MAYBE, "connection-lost")
+            }
             // Clients and proxies repeat a call that is UNAVAILABLE.
-            Self::HostsLost { .. } => (Code::Internal, MAYBE, "hosts-lost"),
-            Self::Cut { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
+            Self::PoisonCall { .. } => (Code::Internal, MAYBE, "poison-call"),
+            Self::CancelledByMove { .. } | Self::Moved { .. } => (Code::Unavailable, MAYBE, "moved"),
             Self::LeaseLost { .. } => (Code::Unavailable, MAYBE, "lease-lost"),
             Self::Fenced { .. } => (Code::Unavailable, MAYBE, "fenced"),
             Self::Interrupted { .. } => (Code::Unavailable, MAYBE, "interrupted"),
-            Self::TooManyWaiting { .. } | Self::TooMuchWaiting { .. } => {
-                (Code::ResourceExhausted, NO, "too-many-waiting")
-            }
+            Self::QueueFull { .. } | Self::QueueBytesExceeded { .. } => (Code::ResourceExhausted, NO, "queue-full"),
             Self::OverBudget { .. } => (Code::ResourceExhausted, NO, "over-budget"),
             Self::Overloaded { .. } => (Code::ResourceExhausted, NO, "overloaded"),
-            Self::TooManyKept { .. } => (Code::ResourceExhausted, NO, "too-many-kept"),
+            Self::DedupeFull { .. } => (Code::ResourceExhausted, NO, "dedupe-full"),
             Self::HeadersTooLarge { .. } => (Code::ResourceExhausted, NO, "headers-too-large"),
-            Self::TooDeep(_) => (Code::ResourceExhausted, NO, "too-deep"),
-            Self::WaitCycle(_) => (Code::FailedPrecondition, NO, "wait-cycle"),
-            Self::AnswerNotKept { .. } | Self::EntityAnswerNotKept { .. } => {
-                (Code::FailedPrecondition, MAYBE, "answer-not-kept")
+            Self::CallDepthExceeded(_) => (Code::ResourceExhausted, NO, "call-depth-exceeded"),
+            Self::StartupDeadlock(_) => (Code::FailedPrecondition, NO, "startup-deadlock"),
+            Self::ResponseNotCached { .. } | Self::EntityResponseNotCached { .. } => {
+                (Code::FailedPrecondition, MAYBE, "response-not-cached")
             }
             // The node that repeats a call gives its caller the error of the earlier try.
-            Self::Forgotten { .. } => (Code::FailedPrecondition, NO, "forgotten"),
+            Self::ResponseEvicted { .. } => (Code::FailedPrecondition, NO, "response-evicted"),
             Self::EntityBusy(_) => (Code::Aborted, NO, "entity-busy"),
-            Self::EntitiesFull(_) => (Code::ResourceExhausted, NO, "entities-full"),
-            Self::EntityCircle(_) => (Code::FailedPrecondition, NO, "entity-circle"),
-            Self::NotLoaded { .. } | Self::StoreAway { .. } => (Code::Unavailable, NO, headers::NOT_LOADED),
-            Self::NotSaved { .. } => (Code::Unavailable, MAYBE, headers::NOT_SAVED),
-            Self::Unsavable { .. } => (Code::Internal, MAYBE, "unsavable"),
-            Self::NoFiring => (Code::Aborted, NO, "no-firing"),
-            Self::Malformed(_) => (Code::InvalidArgument, NO, "malformed"),
-            Self::BadRequest(_) | Self::BadCompression(_) => (Code::InvalidArgument, NO, "bad-request"),
-            Self::BadResponse(_) => (Code::Internal, MAYBE, "bad-response"),
-            Self::BadKey { .. } => (Code::InvalidArgument, NO, "bad-key"),
+            Self::EntityLimit(_) => (Code::ResourceExhausted, NO, "entity-limit"),
+            Self::EntityDeadlock(_) => (Code::FailedPrecondition, NO, "entity-deadlock"),
+            Self::LoadFailed { .. } | Self::StoreUnreachable { .. } => (Code::Unavailable, NO, headers::LOAD_FAILED),
+            Self::CommitUnconfirmed { .. } => (Code::Unavailable, MAYBE, headers::COMMIT_UNCONFIRMED),
+            Self::UnserializableState { .. } => (Code::Internal, MAYBE, "unserializable-state"),
+            Self::StaleReminder => (Code::Aborted, NO, "stale-reminder"),
+            Self::MalformedCall(_) => (Code::InvalidArgument, NO, "malformed-call"),
+            Self::InvalidRequest(_) | Self::InvalidCompression(_) => (Code::InvalidArgument, NO, "invalid-request"),
+            Self::InvalidResponse(_) => (Code::Internal, MAYBE, "invalid-response"),
+            Self::InvalidKey { .. } => (Code::InvalidArgument, NO, "invalid-key"),
             Self::UnknownEncoding(_) => (Code::Unimplemented, NO, "unknown-encoding"),
-            Self::BadCallId { .. } => (Code::InvalidArgument, NO, "bad-call-id"),
+            Self::InvalidCallId { .. } => (Code::InvalidArgument, NO, "invalid-call-id"),
             // The next three have the codes of gRPC's own table of statuses.
-            Self::TooLarge { .. } => (Code::ResourceExhausted, NO, "too-large"),
-            Self::NotOneMessage(_) => (Code::Unimplemented, NO, "not-one-message"),
-            Self::NoEncoding => (Code::Internal, NO, "no-encoding"),
-            Self::AnswerTooLarge { .. } => (Code::ResourceExhausted, MAYBE, "answer-too-large"),
-            Self::NoRoom { .. } => (Code::ResourceExhausted, NO, "no-room"),
+            Self::RequestTooLarge { .. } => (Code::ResourceExhausted, NO, "request-too-large"),
+            Self::InvalidMessageCount(_) => (Code::Unimplemented, NO, "invalid-message-count"),
+            Self::MissingEncoding => (Code::Internal, NO, "missing-encoding"),
+            Self::ResponseTooLarge { .. } => (Code::ResourceExhausted, MAYBE, "response-too-large"),
+            Self::RequestBufferFull { .. } => (Code::ResourceExhausted, NO, "request-buffer-full"),
             Self::TooManySockets { .. } => (Code::Unavailable, MAYBE, "too-many-sockets"),
-            Self::SlowRequest(_) => (Code::DeadlineExceeded, NO, "slow-request"),
+            Self::RequestTimeout(_) => (Code::DeadlineExceeded, NO, "request-timeout"),
             Self::UnknownMethod { .. } => (Code::Unimplemented, NO, "unknown-method"),
             Self::Abandoned(_) => (Code::Cancelled, MAYBE, "abandoned"),
         }
@@ -287,11 +289,11 @@ impl CallError {
     /// the epoch at which the stream can go on.
     fn epoch(&self) -> Option<Epoch> {
         match self {
-            Self::Broken { epoch, .. }
-            | Self::Stopped { epoch, .. }
-            | Self::Nowhere { epoch, .. }
-            | Self::NotHere { epoch, .. } => *epoch,
-            Self::Cut { epoch, .. }
+            Self::ConnectionLost { epoch, .. }
+            | Self::ModuleStopped { epoch, .. }
+            | Self::NoHost { epoch, .. }
+            | Self::WrongNode { epoch, .. } => *epoch,
+            Self::CancelledByMove { epoch, .. }
             | Self::Moved { epoch, .. }
             | Self::LeaseLost { epoch, .. }
             | Self::Fenced { epoch, .. } => Some(*epoch),
@@ -302,8 +304,8 @@ impl CallError {
     /// Returns the node or the server whose connection has broken.
     fn lost_host(&self) -> Option<String> {
         match self {
-            Self::Broken { node, .. } => Some(node.to_string()),
-            Self::ExternalBroken { server, .. } => Some(server.to_string()),
+            Self::ConnectionLost { node, .. } => Some(node.to_string()),
+            Self::ExternalConnectionLost { server, .. } => Some(server.to_string()),
             _ => None,
         }
     }
@@ -338,48 +340,48 @@ mod tests {
             CallError::DeadlineExceeded,
             CallError::Panicked,
             CallError::UnknownService("shop.v1.Cart".to_owned()),
-            CallError::NotAMethod("/".to_owned()),
+            CallError::InvalidPath("/".to_owned()),
             CallDenial::Token(BadToken::Expired).into(),
             CallDenial::Expired.into(),
             CallDenial::Nameless(module()).into(),
             CallDenial::Client { module: module(), why: "it is internal" }.into(),
             CallDenial::Module { from: module(), module: module(), why: "".into() }.into(),
-            CallError::Stopped { module: module(), epoch: Some(epoch) },
-            CallError::NodeStops { module: module() },
-            CallError::OtherCluster,
-            CallError::WaitCycle(vec![module()]),
+            CallError::ModuleStopped { module: module(), epoch: Some(epoch) },
+            CallError::NodeStopping { module: module() },
+            CallError::WrongCluster,
+            CallError::StartupDeadlock(vec![module()]),
             CallError::OverBudget { module: module(), exceeded: BudgetLimit::Queue(1) },
             CallError::Overloaded { module: module(), waited: Duration::ZERO },
-            CallError::TooDeep(64),
-            CallError::ErrorWithoutCode,
-            CallError::TooManySockets { most: 1 },
+            CallError::CallDepthExceeded(64),
+            CallError::InvalidStatus,
+            CallError::TooManySockets { max: 1 },
             CallError::Service { module: module(), error: String::new() },
-            CallError::Nowhere { module: module(), epoch: Some(epoch) },
-            CallError::TooManyWaiting { module: module(), most: 1 },
-            CallError::TooMuchWaiting { module: module(), most: 1 },
-            CallError::NotHere { module: module(), epoch: None },
-            CallError::Broken { module: module(), node: NodeId::parse("n1").unwrap(), epoch: Some(epoch) },
-            CallError::HostsLost { module: module(), method: String::new() },
-            CallError::Cut { module: module(), epoch },
+            CallError::NoHost { module: module(), epoch: Some(epoch) },
+            CallError::QueueFull { module: module(), max: 1 },
+            CallError::QueueBytesExceeded { module: module(), max: 1 },
+            CallError::WrongNode { module: module(), epoch: None },
+            CallError::ConnectionLost { module: module(), node: NodeId::parse("n1").unwrap(), epoch: Some(epoch) },
+            CallError::PoisonCall { module: module(), method: String::new() },
+            CallError::CancelledByMove { module: module(), epoch },
             CallError::Moved { module: module(), epoch },
             CallError::LeaseLost { module: module(), epoch },
             CallError::Fenced { module: module(), epoch },
-            CallError::BadCallId { most: 64 },
-            CallError::HeadersTooLarge { size: 2, most: 1 },
-            CallError::TooLarge { most: 1 },
-            CallError::TooManyKept { module: module(), most: 1 },
-            CallError::AnswerNotKept { module: module() },
+            CallError::InvalidCallId { max: 64 },
+            CallError::HeadersTooLarge { size: 2, max: 1 },
+            CallError::RequestTooLarge { max: 1 },
+            CallError::DedupeFull { module: module(), max: 1 },
+            CallError::ResponseNotCached { module: module() },
             CallError::Interrupted { module: module() },
-            CallError::Malformed("it has no path".to_owned()),
+            CallError::MalformedCall("it has no path".to_owned()),
             CallError::Abandoned(Duration::from_secs(30)),
             CallError::EntityBusy(String::new()),
-            CallError::EntitiesFull(String::new()),
-            CallError::EntityCircle(String::new()),
-            CallError::NotLoaded { module: module() },
-            CallError::NotSaved { module: module() },
-            CallError::StoreAway { module: module() },
-            CallError::Unsavable { module: module(), problem: String::new() },
-            CallError::NoFiring,
+            CallError::EntityLimit(String::new()),
+            CallError::EntityDeadlock(String::new()),
+            CallError::LoadFailed { module: module() },
+            CallError::CommitUnconfirmed { module: module() },
+            CallError::StoreUnreachable { module: module() },
+            CallError::UnserializableState { module: module(), problem: String::new() },
+            CallError::StaleReminder,
         ]
     }
 

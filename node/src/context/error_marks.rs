@@ -39,7 +39,7 @@ pub fn retryable(mut status: Status) -> Status {
 ///
 /// Any other error rolls back all that a method of an [`Entity`](crate::Entity) has done. The caller gets the status, with the
 /// header `outpost-committed`. An event, a one-way call or a reminder counts as delivered, and is not retried. That holds for
-/// any method, so return the error of [`DurableMap::try_change`](crate::DurableMap::try_change) as it is.
+/// any method, so return the error of [`DurableMap::try_update`](crate::DurableMap::try_update) as it is.
 ///
 /// ```
 /// use outpost::Entity;

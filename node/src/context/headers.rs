@@ -81,7 +81,7 @@ fn is_ours(name: &HeaderName) -> bool {
 pub(crate) fn was_not_run(headers: &HeaderMap) -> bool {
     is_not_executed(headers)
         && headers.get(Status::GRPC_STATUS).is_some_and(|status| status == UNAVAILABLE)
-        && headers.get(REASON).is_none_or(|reason| reason != NOT_LOADED)
+        && headers.get(REASON).is_none_or(|reason| reason != LOAD_FAILED)
 }
 
 /// Returns whether a node itself wrote the error, the module may have run, and another try may tell more.
@@ -93,7 +93,7 @@ pub(crate) fn may_have_run(headers: &HeaderMap) -> bool {
 
 /// Returns whether the store of an entity has failed to save the call's change.
 pub(crate) fn is_not_saved(headers: &HeaderMap) -> bool {
-    headers.get(REASON).is_some_and(|reason| reason == NOT_SAVED)
+    headers.get(REASON).is_some_and(|reason| reason == COMMIT_UNCONFIRMED)
 }
 
 /// Returns whether the answer says that the module did not run.
@@ -119,9 +119,9 @@ pub(crate) const NOT_EXECUTED: &str = "not-executed";
 pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The reason of a call whose entity the store did not return.
-pub(crate) const NOT_LOADED: &str = "not-loaded";
+pub(crate) const LOAD_FAILED: &str = "load-failed";
 /// The reason of a call whose change the store may lack.
-pub(crate) const NOT_SAVED: &str = "not-saved";
+pub(crate) const COMMIT_UNCONFIRMED: &str = "commit-unconfirmed";
 
 /// Tells the calling node the epoch at which a call was served, and the fence that ends earlier epochs.
 pub(crate) fn write_epoch(headers: &mut HeaderMap, epoch: Epoch, fence: Epoch) {

@@ -46,13 +46,13 @@ const COMMON: [(HeaderName, HeaderName); 3] = [
 ///
 /// ```
 /// fn is_local<B>(request: &http::Request<B>) -> bool {
-///     let remote = request.extensions().get::<outpost::web::Remote>();
+///     let remote = request.extensions().get::<outpost::web::ConnectionInfo>();
 ///     remote.is_some_and(|remote| remote.address.is_loopback())
 /// }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Remote {
+pub struct ConnectionInfo {
     /// The client's address.
     pub address: IpAddr,
     /// Whether the client has used TLS.
@@ -156,7 +156,7 @@ fn utf8_value(text: &str) -> Option<HeaderValue> {
 }
 
 /// Turns the head of a request into that of a call of `method`.
-pub(crate) fn wrap_request(head: &mut request::Parts, method: Uri, remote: Remote) {
+pub(crate) fn wrap_request(head: &mut request::Parts, method: Uri, remote: ConnectionInfo) {
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     let line = format!("{} {} {} {target}", head.method, u8::from(remote.is_secure), remote.address);
     escape(&mut head.headers);
@@ -172,7 +172,7 @@ pub(crate) fn unwrap_request(head: &mut request::Parts) -> Option<()> {
     let mut words = str::from_utf8(line.as_bytes()).ok()?.splitn(4, ' ');
     head.method = words.next()?.parse().ok()?;
     let is_secure = words.next()? == "1";
-    head.extensions.insert(Remote { is_secure, address: words.next()?.parse().ok()? });
+    head.extensions.insert(ConnectionInfo { is_secure, address: words.next()?.parse().ok()? });
     head.uri = words.next()?.parse().ok()?;
     head.version = Version::HTTP_11;
     unescape(&mut head.headers);
@@ -246,7 +246,7 @@ mod tests {
             let request = names.iter().zip(0..).fold(request, |request, (name, value)| request.header(*name, value));
             request.body(()).unwrap().into_parts().0
         };
-        let remote = Remote { address: "::1".parse().unwrap(), is_secure: true };
+        let remote = ConnectionInfo { address: "::1".parse().unwrap(), is_secure: true };
         let mut head = sent();
         wrap_request(&mut head, Uri::from_static("/outpost.web.site/Request"), remote);
         assert!(["host", "grpc-timeout", "outpost-hops", "te"].iter().all(|name| !head.headers.contains_key(*name)));

@@ -37,7 +37,7 @@ pub(crate) struct Policy {
 impl Policy {
     pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            attempts: settings.delivery.attempts.max(1),
+            attempts: settings.delivery.max_attempts.max(1),
             timeout: settings.delivery.timeout.get(),
             max_backlog: settings.delivery.max_backlog,
             // The other half is for saving the result.

@@ -18,7 +18,7 @@ use outpost_proto::id::Timestamp;
 ///
 /// let weekdays = Cron::new("30 9 * * MON-FRI", "Europe/Berlin")?;
 /// assert!(Cron::new("0 0 30 2 *", "UTC").is_err());
-/// # Ok::<_, outpost::BadCron>(())
+/// # Ok::<_, outpost::ParseCronError>(())
 /// ```
 #[derive(Debug, Clone)]
 pub struct Cron {
@@ -31,7 +31,7 @@ pub struct Cron {
 /// The reason why a [`Cron`] can't be made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum BadCron {
+pub enum ParseCronError {
     /// The expression can't be read, or names no day that exists.
     #[error(
         "`{expression}` is no cron expression: {problem}; write minute, hour, day, month and weekday, as in `0 3 * * *`"
@@ -47,14 +47,14 @@ pub enum BadCron {
     Zone(String),
 }
 
-impl BadCron {
+impl ParseCronError {
     fn expression(expression: &str, problem: impl fmt::Display) -> Self {
         Self::Expression { expression: expression.to_owned(), problem: problem.to_string() }
     }
 }
 
-impl From<BadCron> for tonic::Status {
-    fn from(error: BadCron) -> Self {
+impl From<ParseCronError> for tonic::Status {
+    fn from(error: ParseCronError) -> Self {
         Self::invalid_argument(error.to_string())
     }
 }
@@ -64,23 +64,23 @@ impl Cron {
     ///
     /// # Errors
     /// The expression or the zone can't be used.
-    pub fn new(expression: &str, zone: &str) -> Result<Self, BadCron> {
+    pub fn new(expression: &str, zone: &str) -> Result<Self, ParseCronError> {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let pattern = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression);
         let cron = Self {
-            pattern: Box::new(pattern.map_err(|error| BadCron::expression(expression, error))?),
-            zone: TimeZone::get(zone).map_err(|_| BadCron::Zone(zone.to_owned()))?,
+            pattern: Box::new(pattern.map_err(|error| ParseCronError::expression(expression, error))?),
+            zone: TimeZone::get(zone).map_err(|_| ParseCronError::Zone(zone.to_owned()))?,
             text: format!("{expression} {zone}"),
         };
         if cron.next_after(Timestamp::MIN).is_some() {
             Ok(cron)
         } else {
-            Err(BadCron::expression(expression, "it is never due"))
+            Err(ParseCronError::expression(expression, "it is never due"))
         }
     }
 
     /// Undoes `to_string`.
-    pub(crate) fn parse(text: &str) -> Result<Self, BadCron> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ParseCronError> {
         let (expression, zone) = text.rsplit_once(' ').unwrap_or((text, ""));
         Self::new(expression, zone)
     }

@@ -160,7 +160,7 @@ impl Dispatcher {
         }
         let shard = self.engine.context.module();
         Err(Status::resource_exhausted(format!(
-            "{limit} calls of `{shard}` are waiting for `{receiver}` (`delivery.max_backlog`); see `outpost deliveries`"
+            "{limit} calls of `{shard}` are waiting for `{receiver}` (`delivery.max_backlog`); see `outpost delivery list`"
         )))
     }
 

@@ -80,10 +80,10 @@ impl Context {
     /// Runs `work` at the times of a calendar, once in the cluster, however many hosts or shards the module has.
     ///
     /// All times that were missed in an outage lead to one run. A run that fails, panics or [times out](Job::timeout) is
-    /// retried with backoff, so `work` should be idempotent. After `delivery.attempts`, the job continues with its next time. A
+    /// retried with backoff, so `work` should be idempotent. After `delivery.max_attempts`, the job continues with its next time. A
     /// move cancels a run, and the next host starts it again. After two crashes during one run, the job waits for an operator.
     ///
-    /// `outpost deliveries MODULE` shows the next run and the last error, and `outpost deliveries run MODULE NAME` starts a run.
+    /// `outpost delivery list MODULE` shows the next run and the last error, and `outpost delivery run MODULE NAME` starts a run.
     ///
     /// ```
     /// # use outpost::{BoxError, Context, Cron};
@@ -200,7 +200,7 @@ impl CronJob {
             } else if record.runner.as_ref().is_some_and(|runner| *runner != self.proposer.me) {
                 abandoned.take_if(|(version, _)| *version != record.version);
                 let (_, since) = abandoned.get_or_insert((record.version, Instant::now()));
-                wait = wait.max(self.takeover_delay(&state).saturating_sub(since.elapsed()));
+                wait = wait.max(self.failover_delay(&state).saturating_sub(since.elapsed()));
             }
             if wait.is_zero() {
                 return record;
@@ -213,7 +213,7 @@ impl CronJob {
     }
 
     /// Returns how long a former host may go on with a run. Within a lease, it learns of its removal or loses its lease.
-    fn takeover_delay(&self, state: &State) -> Duration {
+    fn failover_delay(&self, state: &State) -> Duration {
         let assignment = state.assignments.get(self.engine.context.module());
         if assignment.is_some_and(|assignment| matches!(assignment.hosting, Hosting::Exclusive { .. })) {
             // The change of owner has waited already.

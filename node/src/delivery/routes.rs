@@ -17,7 +17,7 @@ pub(crate) struct Routes {
     /// The module that sends.
     pub(crate) sender: Arc<DeclaredCalls>,
     /// The module that delivers. It is a companion of the sender, if that has its own tables.
-    pub(crate) courier: ModuleName,
+    pub(crate) dispatcher: ModuleName,
     /// The paths of the subscribers of each event.
     pub(crate) subscribers: BTreeMap<String, Vec<String>>,
     /// The module of each service.
@@ -38,7 +38,7 @@ pub(crate) struct Receiver {
 
 impl Routes {
     pub(super) fn has_own_tables(&self) -> bool {
-        self.sender.module != self.courier
+        self.sender.module != self.dispatcher
     }
 
     fn receiver(&self, method: &str) -> Option<&Receiver> {

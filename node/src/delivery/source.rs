@@ -12,7 +12,7 @@ use crate::{
         deliveries::{DeliverySource, Selection},
         inbox::OrderResult,
     },
-    module::Restart,
+    module::RestartPolicy,
     supervision::Problem,
 };
 
@@ -40,7 +40,7 @@ impl Engine {
         self.context.ownership.deliveries().add(weak);
         let source: Arc<dyn Source> = source;
         let engine = self.clone();
-        self.context.supervise(name, Restart::Always, move || engine.clone().serve(Arc::clone(&source)).map(Ok));
+        self.context.supervise(name, RestartPolicy::Always, move || engine.clone().serve(Arc::clone(&source)).map(Ok));
     }
 
     async fn serve(self, source: Arc<dyn Source>) {
@@ -71,7 +71,7 @@ impl Engine {
         match backlogs.iter().find(|backlog| backlog.dead_letters > 0) {
             Some(backlog) => {
                 let subject = subject(backlog);
-                let text = format!("{subject} have dead letters; see `outpost deliveries {module} --dead`");
+                let text = format!("{subject} have dead letters; see `outpost delivery list {module} --dead-letters`");
                 supervisor.problem_begins(Problem::DeadLetters, shard, &text);
             }
             None => supervisor.problem_ends(Problem::DeadLetters, shard),
@@ -79,7 +79,7 @@ impl Engine {
         match backlogs.iter().find(|backlog| self.is_late(backlog)) {
             Some(backlog) => {
                 let error = if backlog.error.is_empty() { "the receiver is slow" } else { &backlog.error };
-                let text = format!("{} are late (see `outpost deliveries {module}`): {error}", subject(backlog));
+                let text = format!("{} are late (see `outpost delivery list {module}`): {error}", subject(backlog));
                 supervisor.problem_begins(Problem::Backlog, shard, &text);
             }
             None => supervisor.problem_ends(Problem::Backlog, shard),

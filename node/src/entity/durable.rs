@@ -41,7 +41,7 @@ const TOO_EARLY: &str = "a durable value can't be used before its instance serve
 /// }
 ///
 /// async fn raise(limits: &Durable<Limits>) -> Result<u64, Status> {
-///     limits.change(|it| it.daily += 500).await?;
+///     limits.update(|it| it.daily += 500).await?;
 ///     limits.read(|it| it.daily).await
 /// }
 /// ```
@@ -60,7 +60,7 @@ pub struct Durable<T>(DurableMap<T>);
 ///
 /// async fn take_one(stock: &DurableMap<u32>, product: &str) -> Result<(), Status> {
 ///     stock
-///         .try_change(product, |left| {
+///         .try_update(product, |left| {
 ///             *left = left.checked_sub(1).ok_or_else(|| Status::failed_precondition("sold out"))?;
 ///             Ok(())
 ///         })
@@ -78,40 +78,40 @@ impl<T: EntityState> Durable<T> {
     ///
     /// # Cancel safety
     /// Cancel safe: a read changes nothing.
-    pub async fn read<R>(&self, look: impl FnOnce(&T) -> R) -> Result<R, Status> {
-        self.0.read(ONLY_KEY, look).await
+    pub async fn read<R>(&self, f: impl FnOnce(&T) -> R) -> Result<R, Status> {
+        self.0.read(ONLY_KEY, f).await
     }
 
     /// Changes the value, and returns after the commit.
     ///
     /// # Errors
-    /// As for [`DurableMap::change`].
+    /// As for [`DurableMap::update`].
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn change<R>(&self, edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
-        self.0.change(ONLY_KEY, edit).await
+    pub async fn update<R>(&self, edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
+        self.0.update(ONLY_KEY, edit).await
     }
 
-    /// Changes the value like [`Durable::change`], unless `edit` fails.
+    /// Changes the value like [`Durable::update`], unless `edit` fails.
     ///
     /// # Errors
-    /// As for [`DurableMap::try_change`].
+    /// As for [`DurableMap::try_update`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn try_change<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
-        self.0.try_change(ONLY_KEY, edit).await
+    pub async fn try_update<R>(&self, edit: impl FnOnce(&mut T) -> Result<R, Status>) -> Result<R, Status> {
+        self.0.try_update(ONLY_KEY, edit).await
     }
 
-    /// Changes the value like [`Durable::try_change`], and saves the events and calls of `edit` with it.
+    /// Changes the value like [`Durable::try_update`], and saves the events and calls of `edit` with it.
     ///
     /// # Errors
-    /// It fails as [`DurableMap::change_entity`] does.
+    /// It fails as [`DurableMap::update_entity`] does.
     ///
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn change_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
-        self.0.change_entity(ONLY_KEY, edit).await
+    pub async fn update_entity<R>(&self, edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>) -> Result<R, Status> {
+        self.0.update_entity(ONLY_KEY, edit).await
     }
 }
 
@@ -124,14 +124,14 @@ impl<T: EntityState> DurableMap<T> {
     ///
     /// # Cancel safety
     /// Cancel safe: a read changes nothing.
-    pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), look: impl FnOnce(&T) -> R) -> Result<R, Status> {
+    pub async fn read<R>(&self, key: &(impl AsKey + ?Sized), f: impl FnOnce(&T) -> R) -> Result<R, Status> {
         let cell = self.cell(Key::new(key)).await?;
         if let Ok(Some(entity)) = cell.entity.try_read().as_deref() {
-            return Ok(look(&entity.state));
+            return Ok(f(&entity.state));
         }
         let mut locked = self.0.lock(&cell).await?;
         self.0.load(&cell, &mut locked).await?;
-        Ok(look(&locked.as_ref().expect("the entity is loaded").state))
+        Ok(f(&locked.as_ref().expect("the entity is loaded").state))
     }
 
     /// Changes the value of a key, and returns after the commit. Changes of one key take turns, and no read sees one before
@@ -142,36 +142,36 @@ impl<T: EntityState> DurableMap<T> {
     /// it is. After UNAVAILABLE, the change may be stored or not, and the next read tells which.
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn change<R>(&self, key: &(impl AsKey + ?Sized), edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
-        self.try_change(key, |value| Ok(edit(value))).await
+    pub async fn update<R>(&self, key: &(impl AsKey + ?Sized), edit: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
+        self.try_update(key, |value| Ok(edit(value))).await
     }
 
-    /// Changes the value of a key like [`DurableMap::change`], unless `edit` fails.
+    /// Changes the value of a key like [`DurableMap::update`], unless `edit` fails.
     ///
     /// # Errors
     /// The error of `edit`, which rolls the change back unless it is [`commit_anyway`](crate::commit_anyway). Or an error of
-    /// [`DurableMap::change`].
+    /// [`DurableMap::update`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn try_change<R>(
+    pub async fn try_update<R>(
         &self,
         key: &(impl AsKey + ?Sized),
         edit: impl FnOnce(&mut T) -> Result<R, Status>,
     ) -> Result<R, Status> {
-        self.change_entity(key, |entity| edit(entity)).await
+        self.update_entity(key, |entity| edit(entity)).await
     }
 
-    /// Changes the value of a key like [`DurableMap::try_change`]. `edit` gets it as an [`Entity`], so it can
+    /// Changes the value of a key like [`DurableMap::try_update`]. `edit` gets it as an [`Entity`], so it can
     /// [publish](crate::Topic::publish) events and [send](crate::Outbox::send) calls with the change.
     ///
     /// # Errors
-    /// It fails as [`DurableMap::try_change`] does. It returns INTERNAL if `edit` sets a reminder, since a value has no
+    /// It fails as [`DurableMap::try_update`] does. It returns INTERNAL if `edit` sets a reminder, since a value has no
     /// methods.
     ///
     /// # Cancel safety
     /// If the future is dropped, the change is stored whole or not at all.
-    pub async fn change_entity<R>(
+    pub async fn update_entity<R>(
         &self,
         key: &(impl AsKey + ?Sized),
         edit: impl FnOnce(&mut Entity<T>) -> Result<R, Status>,
@@ -195,7 +195,7 @@ impl<T: EntityState> DurableMap<T> {
     /// Deletes the value of a key, and returns after the commit.
     ///
     /// # Errors
-    /// As for [`DurableMap::change`].
+    /// As for [`DurableMap::update`].
     /// # Cancel safety
     /// If the future is dropped, the value may be deleted or not.
     pub async fn remove(&self, key: &(impl AsKey + ?Sized)) -> Result<(), Status> {

@@ -11,11 +11,11 @@ use super::{
     versions::Versions,
 };
 use crate::{
+    broadcast::hub::Hub,
     delivery::{events::Dispatcher, reminders::Reminders},
-    module::{Context, Module, Needs, Parameter, Restart, StateMaker, StateParameter, Supply},
+    module::{Context, Module, Needs, Parameter, RestartPolicy, StateMaker, StateParameter, Supply},
     state::snapshot::{ErasedState, State},
     store::shard_store::ShardStore,
-    topics::hub::Hub,
 };
 
 /// The entities of one shard, each with a state `T`. A parameter of the module's factory, in place of a [`State`].
@@ -33,7 +33,7 @@ use crate::{
 /// # use outpost::{BoxError, Entities, KeyedService, Module, Shards};
 /// # use outpost_docs::{counter::{Counter, Tally}, v1::counter_server::CounterServer};
 /// async fn new(tallies: Entities<Tally>) -> Result<CounterServer<KeyedService<Counter, Tally>>, BoxError> {
-///     let tallies = tallies.idle(Duration::from_secs(60));
+///     let tallies = tallies.idle_timeout(Duration::from_secs(60));
 ///     Ok(CounterServer::new(tallies.serve(Counter)))
 /// }
 ///
@@ -126,7 +126,7 @@ impl<T: EntityState> Entities<T> {
     /// Without a store, the entity's state is then gone, as suits a session. So there is no default, and an entity with
     /// reminders stays.
     #[must_use]
-    pub fn idle(self, after: Duration) -> Self {
+    pub fn idle_timeout(self, after: Duration) -> Self {
         Self { idle: Some(after), ..self }
     }
 
@@ -141,7 +141,7 @@ impl<T: EntityState> Entities<T> {
     ///
     /// A shard that moves to the node brings all its entities along, even beyond the limit.
     #[must_use]
-    pub fn memory(self, bytes: u64) -> Self {
+    pub fn memory_limit(self, bytes: u64) -> Self {
         Self { memory: bytes, ..self }
     }
 
@@ -189,7 +189,7 @@ impl<T: EntityState> Entities<T> {
             context.before_activation(move |_| Arc::clone(&entities).activate().boxed());
         }
         let maintained = Arc::clone(&entities);
-        context.supervise("eviction", Restart::Always, move || {
+        context.supervise("eviction", RestartPolicy::Always, move || {
             maintain(Arc::clone(&maintained), Arc::clone(&topics)).boxed()
         });
         if has_methods {

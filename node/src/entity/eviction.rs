@@ -1,7 +1,7 @@
 //! Takes entities out of memory: empty ones, idle ones, and the least recently used ones of a full node.
 //!
 //! **Invariant:** an entity leaves only while no call uses it. Without a store, state is dropped only where
-//! [`Entities::idle`](super::Entities::idle) asks for that (INV-11).
+//! [`Entities::idle_timeout`](super::Entities::idle_timeout) asks for that (INV-11).
 
 use std::{
     collections::VecDeque,
@@ -71,8 +71,8 @@ impl<T: EntityState> LiveEntities<T> {
         };
         timeout(self.max_wait, open).await.ok().flatten().ok_or_else(|| {
             let why = if self.storage.is_some() { "are in use" } else { "have no store to go to" };
-            CallError::EntitiesFull(format!(
-                "`{}` has no room for another entity: the module's entities on this node take {} bytes (`Entities::memory`), and {why}",
+            CallError::EntityLimit(format!(
+                "`{}` has no room for another entity: the module's entities on this node take {} bytes (`Entities::memory_limit`), and {why}",
                 self.context.module(),
                 self.memory.limit
             ))

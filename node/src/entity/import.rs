@@ -15,6 +15,7 @@ use super::{
     versions::Versions,
 };
 use crate::{
+    broadcast::hub::Hub,
     context::error::CallError,
     delivery::reminders::reminder::SavedReminders,
     host::{
@@ -22,7 +23,6 @@ use crate::{
         inbox::{OrderError, OrderResult},
     },
     state::format::Format,
-    topics::hub::Hub,
 };
 
 /// The maximum number of entities of one import that are written at a time.

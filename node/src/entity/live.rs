@@ -84,7 +84,7 @@ impl<T: EntityState> LiveEntities<T> {
     pub(super) fn check_store(&self) -> Result<(), CallError> {
         match &self.storage {
             Some(storage) if storage.rows.node.is_given_up() => {
-                Err(CallError::StoreAway { module: self.context.module().clone() })
+                Err(CallError::StoreUnreachable { module: self.context.module().clone() })
             }
             _ => Ok(()),
         }
@@ -138,7 +138,7 @@ impl<T: EntityState> LiveEntities<T> {
         // The entity may have been in memory, and only the lookup of a call id has failed.
         health.worked(&key, Access::Load);
         if health.is_failing(&key) {
-            self.context.tasks.gate().may_answer().ok()?;
+            self.context.tasks.gate().may_respond().ok()?;
             let mut transaction = Transaction::begin(&self, &cell, locked);
             transaction.entity.is_changed = true;
             transaction.commit(Receipts::default(), Vec::new()).await.ok()?;
@@ -153,7 +153,7 @@ impl<T: EntityState> ReminderOwner for LiveEntities<T> {
         let cell = self.open_cell(key.clone()).await?;
         let mut transaction = self.begin(&cell).await?;
         let gate = self.context.tasks.gate();
-        gate.may_answer().map_err(|refusal| refusal.of(self.context.module(), gate.epoch()))?;
+        gate.may_respond().map_err(|refusal| refusal.of(self.context.module(), gate.epoch()))?;
         // The schedule may have a reminder that the entity lacks.
         self.table.schedule.set(key, transaction.entity.reminders());
         let found = edit(transaction.entity.reminders_mut());

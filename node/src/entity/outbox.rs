@@ -142,14 +142,14 @@ impl Parameter for Outbox {
 impl Module {
     /// Returns the companion that delivers this module's events, if this one has its own tables. Whatever the hosts of the
     /// publisher are, its events then have one owner with a lease and a fence.
-    pub(crate) fn courier(&self) -> Option<Self> {
+    pub(crate) fn dispatcher(&self) -> Option<Self> {
         if self.events.is_empty() || self.uses_store() {
             return None;
         }
         let name = format!("{}-outbox", self.name);
-        let mut courier = Self::worker(&name, async |_: DurableMap<()>| Ok::<_, crate::BoxError>(()));
-        courier.delivers_for = Some(self.name.clone());
-        Some(courier)
+        let mut dispatcher = Self::worker(&name, async |_: DurableMap<()>| Ok::<_, crate::BoxError>(()));
+        dispatcher.delivers_for = Some(self.name.clone());
+        Some(dispatcher)
     }
 }
 
@@ -264,8 +264,8 @@ fn insert(wiring: &Wiring, store: &str, key: &Key, call: &Call, methods: &[Strin
     if rows.is_empty() {
         return NOTHING.to_owned();
     }
-    let courier = &wiring.routes.courier;
-    let lock = XxHash3_64::oneshot(&[courier.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
+    let dispatcher = &wiring.routes.dispatcher;
+    let lock = XxHash3_64::oneshot(&[dispatcher.as_str().as_bytes(), b" ", key.as_bytes()].concat()).cast_signed();
     let hash = key.key_hash();
     let key = HEXLOWER.encode(key.as_bytes());
     let store = HEXLOWER.encode(store.as_bytes());
@@ -277,7 +277,7 @@ fn insert(wiring: &Wiring, store: &str, key: &Key, call: &Call, methods: &[Strin
     format!(
         "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock})) \
          INSERT INTO outpost_outbox \
-         SELECT (SELECT '{courier}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), \
+         SELECT (SELECT '{dispatcher}' FROM outpost_store WHERE id = encode(decode('{store}', 'hex'), 'escape')), \
          {hash}, receiver, decode(stream, 'hex'), nextval('outpost_outbox_numbers'), nonce, {at_ms}, \
          decode('{request}', 'hex'), convert_from(decode('{trace}', 'hex'), 'UTF8'), '', 0, method, decode('{key}', 'hex') \
          FROM turn, (VALUES {rows}) AS subscriber(receiver, stream, method, nonce)"
@@ -314,7 +314,7 @@ impl Drop for Publication {
     fn drop(&mut self) {
         if let Some((wiring, written)) = self.news.take() {
             // The message is far below the limit of size.
-            let _ = wiring.written.send(wiring.routes.courier.as_str(), written);
+            let _ = wiring.written.send(wiring.routes.dispatcher.as_str(), written);
         }
     }
 }

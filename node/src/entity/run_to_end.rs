@@ -97,7 +97,7 @@ impl DetachedCall {
     fn current(tasks: &Tasks) -> Box<Self> {
         let context = CallContext::current();
         let baggage = BaggageGuard::again(context.baggage);
-        let context = context.begun_by(baggage.as_ref().map(BaggageGuard::id));
+        let context = context.started_by(baggage.as_ref().map(BaggageGuard::id));
         Box::new(Self { pass: tasks.gate().part(), context, baggage })
     }
 }

@@ -38,7 +38,7 @@ use crate::{
     module::Context,
     state::{format::Format, json},
     store::{
-        batch::{Answer, CallDigest, Change, Row},
+        batch::{CallDigest, Change, Row, StoredResponse},
         engine::StoreError,
         shard_store::ShardStore,
     },
@@ -115,7 +115,7 @@ impl Storage {
 
     async fn load_row(&self, key: &Key, max_wait: Duration) -> Result<Option<Row>, CallError> {
         let _permit = timeout(max_wait, self.loads.permits.acquire()).await.map_err(|_| {
-            CallError::EntitiesFull(format!(
+            CallError::EntityLimit(format!(
                 "entity {key:?} has waited {max_wait:?} for its store; {} loads may run at once (`Entities::max_loads`)",
                 self.loads.limit
             ))
@@ -125,14 +125,14 @@ impl Storage {
     }
 
     /// Returns the response of a `DEDUPE` call, if the call has changed the entity before. Cancel safe.
-    pub(super) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<Answer>, CallError> {
-        let answer = self.request(|| info_span!("store.recall"), self.rows.recall(key, call)).await;
-        answer.map_err(|error| self.not_loaded(key, Access::Load, &error))
+    pub(super) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, CallError> {
+        let response = self.request(|| info_span!("store.recall"), self.rows.recall(key, call)).await;
+        response.map_err(|error| self.not_loaded(key, Access::Load, &error))
     }
 
     fn not_loaded(&self, key: &Key, access: Access, error: &dyn Display) -> CallError {
         self.health.failed(key, access, error);
-        CallError::NotLoaded { module: self.context.module().clone() }
+        CallError::LoadFailed { module: self.context.module().clone() }
     }
 
     /// Encodes an entity for [`Storage::save`].
@@ -152,7 +152,7 @@ impl Storage {
             Err(problem) => {
                 let module = self.context.module().clone();
                 tracing::warn!(%module, key = ?entity.key(), "a change was rolled back: {problem}");
-                Err(CallError::Unsavable { module, problem: problem.to_string() })
+                Err(CallError::UnserializableState { module, problem: problem.to_string() })
             }
         }
     }
@@ -176,7 +176,7 @@ impl Storage {
         let saved = self.request(|| info_span!("store.save"), save);
         let is_applied = saved.await.map_err(|error| {
             self.health.failed(&key, Access::Save, &error);
-            CallError::NotSaved { module: self.context.module().clone() }
+            CallError::CommitUnconfirmed { module: self.context.module().clone() }
         })?;
         if let Some(staged) = &mut staged {
             staged.is_saved = is_applied;
@@ -248,5 +248,5 @@ pub(super) fn encode<T: EntityState>(entity: &Entity<T>, versions: &Versions<T>)
     }
     let due = wanted_from(reminders);
     let reminder_count = reminders.len() as i64;
-    Ok(Change { key: entity.key().clone(), row, reminder_count, due, answer: None, sent: Vec::new(), taken: None })
+    Ok(Change { key: entity.key().clone(), row, reminder_count, due, response: None, sent: Vec::new(), taken: None })
 }

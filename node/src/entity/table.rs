@@ -264,7 +264,7 @@ impl<T: EntityState> Census for Table<T> {
         self.cells().all.len() as u64
     }
 
-    fn keeps_answers(&self) -> bool {
+    fn caches_responses(&self) -> bool {
         self.has_methods()
     }
 

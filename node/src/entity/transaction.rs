@@ -20,7 +20,7 @@ use crate::{
     },
     machine::probes::{self, Rule},
     store::{
-        batch::{Answer, Change},
+        batch::{Change, StoredResponse},
         entry::EntryId,
     },
 };
@@ -36,7 +36,7 @@ pub(super) fn commits<R>(result: &Result<R, Status>) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Receipts {
     /// The response of a `DEDUPE` call.
-    pub(super) answer: Option<Answer>,
+    pub(super) response: Option<StoredResponse>,
     /// The outbox entry that has made the call. The commit deletes it.
     pub(super) taken: Option<EntryId>,
 }
@@ -97,9 +97,9 @@ impl<'a, T: EntityState> Transaction<'a, T> {
 
     async fn save(self, storage: &Storage, receipts: Receipts, broadcasts: Vec<AfterCommit>) -> Result<(), CallError> {
         let Self { entities: LiveEntities { table, .. }, cell, mut committed, mut entity } = self;
-        let Receipts { answer, taken } = receipts;
+        let Receipts { response, taken } = receipts;
         let sent = entity.take_sent();
-        let change = Change { answer, taken, ..storage.change(&mut entity, &table.versions)? };
+        let change = Change { response, taken, ..storage.change(&mut entity, &table.versions)? };
 
         // Until the store responds, it may have either version, and either version's reminders.
         *committed = None;

@@ -48,7 +48,7 @@ use crate::{
     delivery::reminders::reminder::firing_of,
     machine::probes::{self, Rule},
     store::{
-        batch::{Answer, CallDigest},
+        batch::{CallDigest, StoredResponse},
         entry::EntryId,
     },
     supervision::Incident,
@@ -105,7 +105,7 @@ impl<S, T: EntityState> KeyedService<S, T> {
         let found = key.with_bytes(|key| {
             key_field::check(field, key)?;
             if let Some(baggage) = baggage {
-                refuse_circle(baggage, service.name, key)?;
+                reject_cycle(baggage, service.name, key)?;
             }
             Ok(entities.try_open_cell(key))
         });
@@ -126,12 +126,12 @@ impl<S, T: EntityState> KeyedService<S, T> {
 }
 
 /// Refuses a call that is inside its entity already. It would wait for itself.
-fn refuse_circle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), CallError> {
+fn reject_cycle(baggage: BaggageId, service: &str, key: &[u8]) -> Result<(), CallError> {
     let chain = baggage.entities();
     let Some(start) = chain.iter().position(|entity| entity.service == service && entity.key == key) else {
         return Ok(());
     };
-    Err(CallError::EntityCircle(describe(chain[start..].iter().chain([&chain[start]]))))
+    Err(CallError::EntityDeadlock(describe(chain[start..].iter().chain([&chain[start]]))))
 }
 
 fn describe<'a>(chain: impl Iterator<Item = &'a entity_chain::Entity>) -> String {
@@ -234,7 +234,7 @@ impl<T: EntityState> Visit<'_, T> {
     /// Waits for a lock, within bounds. So two calls that each hold what the other needs come to an end.
     async fn wait<G>(&self, lock: impl Future<Output = G>) -> Result<G, CallError> {
         if Arc::strong_count(&self.cell) > MAX_WAITING {
-            return Err(CallError::EntitiesFull(self.busy(&format!("{MAX_WAITING} calls are waiting"))));
+            return Err(CallError::EntityLimit(self.busy(&format!("{MAX_WAITING} calls are waiting"))));
         }
         let wait = self.entities.max_wait;
         timeout(wait, lock).await.map_err(|_| {
@@ -305,7 +305,7 @@ impl<T: EntityState> Turn<'_, T> {
             // Only the schedule knows the id of the attempt. So nobody else can end a reminder.
             let is_pending = entity.reminders().iter().any(|reminder| reminder.firing() == firing);
             if !is_pending || !entities.table.schedule.expects(&cell.key, id) {
-                return Err(CallError::NoFiring);
+                return Err(CallError::StaleReminder);
             }
             entity.set_idempotency_key(firing.to_owned());
             self.origin = Some(Box::new(Origin::Reminder(firing.to_owned())));
@@ -331,13 +331,16 @@ impl<T: EntityState> Turn<'_, T> {
         let Some(id) = metadata.get(CALL_ID) else { return Ok(None) };
         let client = baggage.and_then(BaggageId::client).map(|client| client.key()).unwrap_or_default();
         let call = digest(self.visit.method_name(), id.as_encoded_bytes(), &client);
-        let Some(answer) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_inside_status)? else {
+        let Some(stored) = storage.recall(&cell.key, call).boxed().await.map_err(CallError::into_inside_status)? else {
             self.origin = Some(Box::new(Origin::Dedupe(call)));
             return Ok(None);
         };
-        match answer.response.as_deref().map(R::decode) {
+        match stored.response.as_deref().map(R::decode) {
             Some(Ok(response)) => Ok(Some(response)),
-            _ => Err(CallError::EntityAnswerNotKept { module: entities.context.module().clone() }.into_inside_status()),
+            _ => {
+                Err(CallError::EntityResponseNotCached { module: entities.context.module().clone() }
+                    .into_inside_status())
+            }
         }
     }
 
@@ -366,7 +369,7 @@ impl<T: EntityState> Turn<'_, T> {
             }
             Some(Origin::Dedupe(call)) => {
                 let response = result.as_ref().ok().filter(|response| response.encoded_len() <= MAX_RESPONSE);
-                receipts.answer = Some(Answer { call, response: response.map(Message::encode_to_vec) });
+                receipts.response = Some(StoredResponse { call, response: response.map(Message::encode_to_vec) });
             }
         }
         let nonce = receipts.taken.as_ref().map(|entry| entry.nonce);

@@ -156,7 +156,7 @@ impl<T> Entity<T> {
     /// the entity has 128 other reminders.
     pub fn remind(&mut self, name: &str, reminder: impl Into<Reminder>) -> Result<(), Status> {
         let kept = reminder.into().keep(name, &self.key)?;
-        self.cancel(name);
+        self.cancel_reminder(name);
         if self.reminders().len() >= MAX_REMINDERS {
             return Err(Status::resource_exhausted(format!(
                 "entity {:?} has {MAX_REMINDERS} reminders already",
@@ -170,7 +170,7 @@ impl<T> Entity<T> {
     }
 
     /// Cancels a reminder, and returns whether there was one. Its method does not run after this.
-    pub fn cancel(&mut self, name: &str) -> bool {
+    pub fn cancel_reminder(&mut self, name: &str) -> bool {
         let Some(rare) = &mut self.rare else { return false };
         let cancelled = rare.reminders.extract_if(.., |it| it.name == name).count() > 0;
         self.is_changed |= cancelled;

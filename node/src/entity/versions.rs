@@ -51,7 +51,7 @@ type Reader<T> = Arc<dyn Fn(Format, &[u8]) -> Result<T, StateError> + Send + Syn
 ///     Versions::since(1).then(|old: MoneyV1| Money { cents: old.euros * 100 })
 /// }
 ///
-/// // A test reads what `outpost entities export` has written with the last release.
+/// // A test reads what `outpost entity export` has written with the last release.
 /// let wallets = versions().read_export(r#"{"key": "ada", "version": 1, "state": {"euros": 5}}"#)?;
 /// assert_eq!(wallets[0].1.cents, 500);
 /// # Ok::<_, outpost::BoxError>(())
@@ -94,7 +94,7 @@ impl<T> Versions<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Versions<T> {
-    /// Reads the lines of `outpost entities export` as a node would read their rows. For a program's own tests.
+    /// Reads the lines of `outpost entity export` as a node would read their rows. For a program's own tests.
     ///
     /// # Errors
     /// The first entity that a node would refuse, with its line and its field. A text without entities is an error too.

@@ -1,4 +1,4 @@
-//! The task that a call runs in: its own, or that of its connection. [`quickness`](super::quickness) decides between them.
+//! The task that a call runs in: its own, or that of its connection. [`quickness`](super::inline_tracker) decides between them.
 
 use std::mem;
 

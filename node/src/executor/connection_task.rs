@@ -223,7 +223,7 @@ struct Streams {
     next: Option<StreamPlace>,
     /// The place that the stream asks for which is polled with its connection now.
     asked: Option<StreamPlace>,
-    begun: Vec<BoxFuture<'static, ()>>,
+    started: Vec<BoxFuture<'static, ()>>,
     aside: VecDeque<BoxFuture<'static, ()>>,
     /// Whether a stream has held up the connection, and has yet to return. The next one might do the same.
     is_held: bool,
@@ -308,7 +308,7 @@ impl StreamExecutor {
     pub(crate) fn put(&self, stream: impl Future<Output = ()> + Send + 'static, place: StreamPlace) {
         match place {
             StreamPlace::OwnTask => self.spawn(stream),
-            StreamPlace::WithConnection => self.0.streams.lock().begun.push(Box::pin(stream)),
+            StreamPlace::WithConnection => self.0.streams.lock().started.push(Box::pin(stream)),
             StreamPlace::Aside => self.0.streams.lock().aside.push_back(Box::pin(stream)),
         }
     }
@@ -412,14 +412,14 @@ impl<C: Future> Future for ConnectionTask<C> {
             if this.streams.destination().is_some() {
                 return Poll::Pending;
             }
-            for stream in this.streams.0.streams.lock().begun.drain(..) {
+            for stream in this.streams.0.streams.lock().started.drain(..) {
                 this.running.push(InlineStream { streams: this.streams.clone(), stream: Some(stream) });
             }
             if this.poll_slice(cx) {
                 cx.waker().wake_by_ref();
                 break;
             }
-            if this.streams.0.streams.lock().begun.is_empty() {
+            if this.streams.0.streams.lock().started.is_empty() {
                 break;
             }
         }

@@ -12,7 +12,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio_util::task::JoinMap;
 
-use super::{Quickness, StreamExecutor, StreamPlace};
+use super::{InlineTracker, StreamExecutor, StreamPlace};
 
 type Work = BoxFuture<'static, ()>;
 
@@ -40,11 +40,11 @@ impl MuxCalls {
     }
 
     /// Begins a call. `method` is the record of its method, if the call may be quick.
-    pub(crate) fn begin(&self, id: u64, method: Option<Arc<Quickness>>, call: Work) {
+    pub(crate) fn begin(&self, id: u64, method: Option<Arc<InlineTracker>>, call: Work) {
         let mut table = self.table.lock();
         match method {
             None => table.tasks.spawn(id, call),
-            Some(method) if !method.is_quick() => table.tasks.spawn(id, method.around(call)),
+            Some(method) if !method.runs_inline() => table.tasks.spawn(id, method.around(call)),
             Some(method) => {
                 table.aside.insert(id, true);
                 drop(table);
@@ -54,7 +54,7 @@ impl MuxCalls {
     }
 
     /// Returns a future that polls a call once. Only a call that then waits for something gets a task.
-    fn first_poll(&self, id: u64, method: Arc<Quickness>, call: Work) -> impl Future<Output = ()> + use<> {
+    fn first_poll(&self, id: u64, method: Arc<InlineTracker>, call: Work) -> impl Future<Output = ()> + use<> {
         let table = Arc::downgrade(&self.table);
         futures_util::future::lazy(move |cx| {
             let mut call = call;
@@ -126,22 +126,22 @@ mod tests {
     #[tokio::test]
     async fn call_that_is_cancelled_before_its_first_poll_gets_no_task() {
         const LIMIT: Duration = Duration::from_secs(30);
-        let method = Arc::new(Quickness::new(LIMIT));
-        while !method.is_quick() {
+        let method = Arc::new(InlineTracker::new(LIMIT));
+        while !method.runs_inline() {
             method.watch(|| ());
         }
         let streams = StreamExecutor::default();
         let calls = MuxCalls::new(streams.clone());
-        let (answer, answered) = oneshot::channel::<()>();
+        let (response, responded) = oneshot::channel::<()>();
         calls.begin(1, Some(Arc::clone(&method)), pending().boxed());
-        calls.begin(2, Some(method), answered.map(drop).boxed());
+        calls.begin(2, Some(method), responded.map(drop).boxed());
         calls.cancel(1);
         assert_eq!(calls.count(), Ok(2));
 
         let connection = ConnectionTask::new(pending::<()>(), streams.clone()).boxed();
         assert!(Arc::new(Standby::default()).run(connection, streams).now_or_never().is_none());
         assert_eq!(calls.count(), Ok(1));
-        answer.send(()).unwrap();
+        response.send(()).unwrap();
         timeout(LIMIT, calls.fewer_than(1)).await.unwrap();
     }
 }

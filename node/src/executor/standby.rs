@@ -26,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{PollLoop, StreamExecutor};
 
 /// The time for which a task may run calls before it loses its connection.
-const PATIENCE: Duration = Duration::from_millis(5);
+const STANDBY_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The connections whose tasks run calls now.
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl Standby {
     pub(crate) fn relieve(self: &Arc<Self>, workers: &Handle) {
         for (_, deposit) in self.0.lock().iter_mut() {
             *deposit = match mem::replace(deposit, Deposit::Moving) {
-                Deposit::Waiting { connection, since } if since.elapsed() >= PATIENCE => {
+                Deposit::Waiting { connection, since } if since.elapsed() >= STANDBY_TIMEOUT => {
                     connection.streams.set_held(true);
                     let task = workers.spawn(Arc::clone(self).drive(connection));
                     Deposit::Relieved(Successor(AbortOnDropHandle::new(task)))

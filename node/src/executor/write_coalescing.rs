@@ -168,15 +168,15 @@ mod tests {
     use super::*;
     use crate::executor::PollLoop;
 
-    /// Records its writes, and takes `most` bytes with each at the most.
+    /// Records its writes, and takes `max` bytes with each at the most.
     struct SlowStream {
         wrote: Vec<Vec<u8>>,
-        most: usize,
+        max: usize,
     }
 
     impl AsyncWrite for SlowStream {
         fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-            let taken = buf.len().min(self.most);
+            let taken = buf.len().min(self.max);
             self.wrote.push(buf[..taken].to_vec());
             Poll::Ready(Ok(taken))
         }
@@ -190,8 +190,8 @@ mod tests {
         }
     }
 
-    fn slow(most: usize) -> CoalescedWrites<SlowStream> {
-        CoalescedWrites::new(SlowStream { wrote: Vec::new(), most }, None)
+    fn slow(max: usize) -> CoalescedWrites<SlowStream> {
+        CoalescedWrites::new(SlowStream { wrote: Vec::new(), max }, None)
     }
 
     #[tokio::test]
@@ -207,8 +207,8 @@ mod tests {
 
     #[tokio::test]
     async fn written_bytes_arrive_in_order_for_all_sizes() {
-        for most in [1, 7, 1000, usize::MAX] {
-            let mut stream = slow(most);
+        for max in [1, 7, 1000, usize::MAX] {
+            let mut stream = slow(max);
             let mut all = Vec::new();
             for size in [1, MAX_BUFFER - 1, 1, 3 * MAX_BUFFER, 5, MAX_BUFFER, MAX_BUFFER + 1, 9] {
                 let part: Vec<u8> = (0..size).map(|byte| (byte + size) as u8).collect();
@@ -216,7 +216,7 @@ mod tests {
                 all.extend(part);
             }
             stream.shutdown().await.unwrap();
-            assert!(stream.stream.wrote.concat() == all, "{most} bytes at a time");
+            assert!(stream.stream.wrote.concat() == all, "{max} bytes at a time");
         }
     }
 
@@ -238,7 +238,7 @@ mod tests {
     async fn spurious_poll_does_not_end_the_wait_of_a_flush() {
         let turn = YieldOnce::default();
         let inward = PollLoop::with(turn.clone());
-        let mut stream = CoalescedWrites::new(SlowStream { wrote: Vec::new(), most: usize::MAX }, Some(turn.clone()));
+        let mut stream = CoalescedWrites::new(SlowStream { wrote: Vec::new(), max: usize::MAX }, Some(turn.clone()));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         stream.write_all(b"one").await.unwrap();
         assert!(inward.poll(&mut cx, |cx| Pin::new(&mut stream).poll_flush(cx)).is_pending());

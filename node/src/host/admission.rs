@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     context::{CallContext, error::CallError, message::Request, origin::Origin},
-    observe::{figures::Locality, recorder::CallLocation},
+    observe::{recorder::CallLocation, stats::Locality},
 };
 
 /// A call that asks an instance for admission.
@@ -115,7 +115,7 @@ impl Local {
             request.intercept(|headers, extensions| observation.serve(place, call.context, headers, extensions))?;
         }
         let AdmissionRequest { shard, path, context, .. } = *call;
-        Ok(Some(Execution { local: self, shard, path, context, pass, check: Pass::may_answer }))
+        Ok(Some(Execution { local: self, shard, path, context, pass, check: Pass::may_respond }))
     }
 }
 

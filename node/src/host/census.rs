@@ -12,7 +12,7 @@ pub(crate) trait Census: fmt::Debug + Send + Sync {
     /// Returns the number of entities in memory.
     fn entities(&self) -> u64;
     /// Returns whether the entities save the responses of their `DEDUPE` methods, if they have a store.
-    fn keeps_answers(&self) -> bool;
+    fn caches_responses(&self) -> bool;
     fn imports(&self) -> &Inbox<Import>;
 }
 

@@ -85,7 +85,7 @@ impl Ages {
 }
 
 /// The channel that delivers a call's answer to all that wait for it.
-type AnswerChannel = Arc<watch::Sender<Option<Arc<Reply>>>>;
+type ResponseChannel = Arc<watch::Sender<Option<Arc<Reply>>>>;
 
 /// The answers that an instance keeps, and the calls whose answers it will keep. Dropping the table ends the calls that
 /// run.
@@ -94,8 +94,8 @@ pub(crate) struct Dedupe {
     module: ModuleName,
     bounds: Bounds,
     /// The largest request, in bytes.
-    most: usize,
-    book: Mutex<Book<AnswerChannel>>,
+    max: usize,
+    book: Mutex<Book<ResponseChannel>>,
     ages: Mutex<Ages>,
     runs: Mutex<JoinSet<()>>,
     /// Whether a store knows each call that has had its effect.
@@ -108,7 +108,7 @@ impl Dedupe {
         Arc::new(Self {
             module,
             bounds,
-            most: max_message.saturating_add(PREFIX),
+            max: max_message.saturating_add(PREFIX),
             book: Mutex::new(Book::new(bounds)),
             ages: Mutex::new(Ages { old: 0, recent: 0, recent_at: Instant::now() }),
             runs: Mutex::default(),
@@ -117,7 +117,7 @@ impl Dedupe {
     }
 
     /// Lets a client's retry run again if the first try was cut off. The module's entities then ask their store.
-    pub(crate) fn leave_doubts_to_the_store(&self) {
+    pub(crate) fn defer_unconfirmed_to_store(&self) {
         self.has_store.store(true, Relaxed);
     }
 
@@ -137,9 +137,9 @@ impl Dedupe {
         request: Request,
     ) -> Result<(Key, Request), Status> {
         let (mut parts, body) = request.into_parts();
-        let body = Limited::new(body, self.most).collect().await.map_err(|error| {
+        let body = Limited::new(body, self.max).collect().await.map_err(|error| {
             if error.is::<LengthLimitError>() {
-                CallError::TooLarge { most: self.most }.into()
+                CallError::RequestTooLarge { max: self.max }.into()
             } else {
                 Status::from_error(error)
             }
@@ -158,7 +158,7 @@ impl Dedupe {
     /// Too many calls run, or the call is a repeat whose first answer may be gone.
     /// # Cancel safety
     /// Dropping the future ends no run.
-    pub(crate) async fn answer<F>(
+    pub(crate) async fn respond<F>(
         self: &Arc<Self>,
         key: Key,
         earlier: EarlierTries,
@@ -167,7 +167,7 @@ impl Dedupe {
     where
         F: Future<Output: Into<RunResult>> + Send + 'static,
     {
-        let mut answer = {
+        let mut response = {
             let mut book = self.book.lock();
             let old = self.ages.lock().old(book.given());
             let may_have_forgotten = match earlier {
@@ -178,25 +178,25 @@ impl Dedupe {
             let known = match book.look(&key) {
                 // For a client's retry, the entity asks its store. A node does not repeat such a call by itself, since the
                 // method may have had effects elsewhere.
-                Some(Entry::Answered(reply)) if earlier == EarlierTries::None && self.is_for_the_store(reply) => None,
+                Some(Entry::Responded(reply)) if earlier == EarlierTries::None && self.is_for_the_store(reply) => None,
                 known => known,
             };
             match known {
-                None if may_have_forgotten => return Err(CallError::Forgotten { module: self.module.clone() }),
-                Some(Entry::Answered(reply)) => return Ok(Arc::clone(reply)),
+                None if may_have_forgotten => return Err(CallError::ResponseEvicted { module: self.module.clone() }),
+                Some(Entry::Responded(reply)) => return Ok(Arc::clone(reply)),
                 Some(Entry::Runs(running)) => running.subscribe(),
                 None => {
                     let (sender, receiver) = watch::channel(None);
                     let running = Arc::new(sender);
                     if book.begin(key.clone(), Arc::clone(&running)).is_err() {
-                        return Err(CallError::TooManyKept { module: self.module.clone(), most: self.bounds.entries });
+                        return Err(CallError::DedupeFull { module: self.module.clone(), max: self.bounds.entries });
                     }
                     self.start(Run { table: Arc::downgrade(self), key, running }, run());
                     receiver
                 }
             }
         };
-        let reply = answer.wait_for(Option::is_some).await.ok().and_then(|reply| reply.clone());
+        let reply = response.wait_for(Option::is_some).await.ok().and_then(|reply| reply.clone());
         // While the table exists, the task of a run writes an answer, however it ends.
         reply.ok_or(CallError::Panicked)
     }
@@ -218,10 +218,10 @@ impl Dedupe {
     /// may have run. Must be called after the gate has cut them off. They leave the gate a moment later: see
     /// `Gate::drained`.
     pub(crate) fn cut(&self, epoch: Epoch) {
-        let running: Vec<(Key, AnswerChannel)> =
+        let running: Vec<(Key, ResponseChannel)> =
             self.book.lock().running().map(|(key, running)| (key.clone(), Arc::clone(running))).collect();
         for (key, running) in running {
-            let error = CallError::Cut { module: self.module.clone(), epoch };
+            let error = CallError::CancelledByMove { module: self.module.clone(), epoch };
             self.ended(key, &running, Reply::of(error.into()).into());
         }
         self.runs.lock().abort_all();
@@ -240,7 +240,7 @@ impl Dedupe {
     /// # Errors
     /// The bytes are no such encoding. Then nothing has changed.
     pub(crate) fn decode(&self, encoded: &[u8]) -> Result<(), BookError> {
-        if probes::is_broken(Rule::AnswersTravel) {
+        if probes::is_broken(Rule::DedupeCacheMoves) {
             return Ok(());
         }
         self.book.lock().decode(encoded)
@@ -248,15 +248,15 @@ impl Dedupe {
 
     /// Takes the answers for a range of keys from the shard that this one was split from.
     pub(crate) fn inherit(&self, parent: &Self, range: outpost_proto::shard::HashRange) {
-        let answers = parent.book.lock().answers_in(range);
+        let responses = parent.book.lock().responses_in(range);
         let mut book = self.book.lock();
-        for (key, reply) in answers {
+        for (key, reply) in responses {
             book.finish(key, reply);
         }
     }
 
     /// Keeps the answer of a run, and gives it to all that wait. Does nothing if the run was cut before.
-    fn ended(&self, key: Key, running: &AnswerChannel, RunResult { reply, is_final }: RunResult) {
+    fn ended(&self, key: Key, running: &ResponseChannel, RunResult { reply, is_final }: RunResult) {
         let reply = Arc::new(reply);
         {
             let mut book = self.book.lock();
@@ -266,7 +266,7 @@ impl Dedupe {
             if !is_final {
                 book.forget(&key);
             } else if book.is_too_large(&reply) {
-                let kept = Reply::of(CallError::AnswerNotKept { module: self.module.clone() }.into());
+                let kept = Reply::of(CallError::ResponseNotCached { module: self.module.clone() }.into());
                 book.finish(key, Arc::new(kept));
             } else {
                 book.finish(key, Arc::clone(&reply));
@@ -303,7 +303,7 @@ struct Run {
     /// A weak reference, since the table holds its runs.
     table: Weak<Dedupe>,
     key: Key,
-    running: AnswerChannel,
+    running: ResponseChannel,
 }
 
 impl Run {
@@ -377,20 +377,20 @@ mod tests {
             }
         };
         let (one, two) = tokio::join!(
-            table.answer(key("a"), EarlierTries::None, run),
-            table.answer(key("a"), EarlierTries::None, run)
+            table.respond(key("a"), EarlierTries::None, run),
+            table.respond(key("a"), EarlierTries::None, run)
         );
-        let three = table.answer(key("a"), EarlierTries::None, run).await.unwrap();
+        let three = table.respond(key("a"), EarlierTries::None, run).await.unwrap();
         assert_eq!((&one.unwrap(), &two.unwrap()), (&three, &three));
         assert_eq!(runs.load(Ordering::SeqCst), 1);
-        table.answer(key("b"), EarlierTries::None, run).await.unwrap();
+        table.respond(key("b"), EarlierTries::None, run).await.unwrap();
         assert_eq!(runs.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn repeat_runs_only_if_its_first_answer_would_still_be_there() {
         let table = table(2, 10_000);
-        let call = async |id, earlier| table.answer(key(id), earlier, || async { said("done") }).await.is_ok();
+        let call = async |id, earlier| table.respond(key(id), earlier, || async { said("done") }).await.is_ok();
         assert!(call("a", EarlierTries::Remembered).await);
         assert!(call("a", EarlierTries::Lost).await, "a checkpoint may have the answer");
         assert!(!call("b", EarlierTries::Lost).await);
@@ -412,10 +412,10 @@ mod tests {
             said("the first run")
         };
         {
-            let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, run));
+            let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, run));
             assert!(poll!(call.as_mut()).is_pending());
         }
-        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") });
+        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") });
         let mut again = std::pin::pin!(again);
         assert!(poll!(again.as_mut()).is_pending());
         go_on.send(()).unwrap();
@@ -426,18 +426,18 @@ mod tests {
     async fn abandoned_run_is_cancelled_later_and_not_repeated() {
         let table = table(10, 10_000);
         {
-            let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+            let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
             assert!(poll!(call.as_mut()).is_pending());
         }
         sleep(RUN_ON / 2).await;
         {
-            let mut again = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+            let mut again = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
             assert!(poll!(again.as_mut()).is_pending());
             sleep(RUN_ON * 2).await;
             assert!(poll!(again.as_mut()).is_pending(), "somebody waits");
         }
         sleep(RUN_ON * 2).await;
-        let reply = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        let reply = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&reply), Code::Cancelled);
     }
 
@@ -445,15 +445,15 @@ mod tests {
     async fn errors_are_kept_unless_the_call_did_not_run() {
         let table = table(10, 10_000);
         let fail = || async { Reply::of(Status::aborted("no")) };
-        table.answer(key("a"), EarlierTries::None, fail).await.unwrap();
-        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        table.respond(key("a"), EarlierTries::None, fail).await.unwrap();
+        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Aborted);
         let stopped = || async {
-            Reply::of(CallError::Stopped { module: ModuleName::parse("payments").unwrap(), epoch: None }.into())
+            Reply::of(CallError::ModuleStopped { module: ModuleName::parse("payments").unwrap(), epoch: None }.into())
         };
-        table.answer(key("b"), EarlierTries::None, stopped).await.unwrap();
+        table.respond(key("b"), EarlierTries::None, stopped).await.unwrap();
         assert_eq!(
-            table.answer(key("b"), EarlierTries::None, || async { said("the first run") }).await.unwrap().body,
+            table.respond(key("b"), EarlierTries::None, || async { said("the first run") }).await.unwrap().body,
             "the first run"
         );
     }
@@ -462,8 +462,8 @@ mod tests {
     async fn panic_is_kept_as_internal_error() {
         let table = table(10, 10_000);
         let panics = async || -> Reply { panic!("in the module's response") };
-        assert_eq!(code(&table.answer(key("a"), EarlierTries::None, panics).await.unwrap()), Code::Internal);
-        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        assert_eq!(code(&table.respond(key("a"), EarlierTries::None, panics).await.unwrap()), Code::Internal);
+        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!(code(&again), Code::Internal);
     }
 
@@ -471,16 +471,16 @@ mod tests {
     async fn cut_calls_never_rerun_on_source_or_target() {
         let from = table(10, 10_000);
         let to = table(10, 10_000);
-        from.answer(key("a"), EarlierTries::None, || async { said("done") }).await.unwrap();
-        let mut call = std::pin::pin!(from.answer(key("b"), EarlierTries::None, std::future::pending::<Reply>));
+        from.respond(key("a"), EarlierTries::None, || async { said("done") }).await.unwrap();
+        let mut call = std::pin::pin!(from.respond(key("b"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         from.cut(Epoch(3));
         assert_eq!(code(&call.await.unwrap()), Code::Unavailable);
         to.decode(&from.encode()).unwrap();
         for table in [&from, &to] {
             let run = || async { said("a second run") };
-            assert_eq!(table.answer(key("a"), EarlierTries::None, run).await.unwrap().body, "done");
-            let cut = table.answer(key("b"), EarlierTries::None, run).await.unwrap();
+            assert_eq!(table.respond(key("a"), EarlierTries::None, run).await.unwrap().body, "done");
+            let cut = table.respond(key("b"), EarlierTries::None, run).await.unwrap();
             assert_eq!((code(&cut), cut.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
         }
     }
@@ -489,10 +489,10 @@ mod tests {
     async fn call_running_at_snapshot_is_not_rerun_after_restore() {
         let from = table(10, 10_000);
         let to = table(10, 10_000);
-        let mut call = std::pin::pin!(from.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(from.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
         to.decode(&from.encode()).unwrap();
-        let again = to.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        let again = to.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.headers["outpost-outcome"].as_bytes()), (Code::Unavailable, &b"unknown"[..]));
         assert_eq!(again.headers["outpost-reason"], "interrupted");
     }
@@ -500,18 +500,18 @@ mod tests {
     #[tokio::test]
     async fn table_full_of_running_calls_refuses_new_ones() {
         let table = table(1, 10_000);
-        let mut call = std::pin::pin!(table.answer(key("a"), EarlierTries::None, std::future::pending::<Reply>));
+        let mut call = std::pin::pin!(table.respond(key("a"), EarlierTries::None, std::future::pending::<Reply>));
         assert!(poll!(call.as_mut()).is_pending());
-        let refused = table.answer(key("b"), EarlierTries::None, || async { said("one too many") }).await.unwrap_err();
-        assert!(matches!(refused, CallError::TooManyKept { most: 1, .. }), "{refused}");
+        let refused = table.respond(key("b"), EarlierTries::None, || async { said("one too many") }).await.unwrap_err();
+        assert!(matches!(refused, CallError::DedupeFull { max: 1, .. }), "{refused}");
     }
 
     #[tokio::test]
     async fn oversized_answer_is_given_once_and_not_kept() {
         let table = table(10, 1000);
         let large = || async { said("0123456789").with_body(&[7; 600]) };
-        assert_eq!(table.answer(key("a"), EarlierTries::None, large).await.unwrap().body.len(), 600);
-        let again = table.answer(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
+        assert_eq!(table.respond(key("a"), EarlierTries::None, large).await.unwrap().body.len(), 600);
+        let again = table.respond(key("a"), EarlierTries::None, || async { said("a second run") }).await.unwrap();
         assert_eq!((code(&again), again.body.len()), (Code::FailedPrecondition, 0));
     }
 

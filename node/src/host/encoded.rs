@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::{bulkhead::crossing::Crossing, execution::Work};
-use crate::context::{direct_answer::CallFuture, error::CallError, message::prefixed};
+use crate::context::{direct_response::CallFuture, error::CallError, message::prefixed};
 
 /// The future of an answer whose message is encoded.
 pub type EncodedFuture<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, Status>> + Send + 'a>>;
@@ -27,14 +27,14 @@ pub(crate) struct EncodedWork<'a> {
 }
 
 impl<'a> Work<'a> for EncodedWork<'a> {
-    type Answer = Result<Response<Bytes>, Status>;
+    type Outcome = Result<Response<Bytes>, Status>;
 
     #[inline]
     fn begin(self) -> EncodedFuture<'a> {
         self.service.carry(self.path, self.request)
     }
 
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>> {
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
         let service = Arc::clone(self.service);
         let path = self.path.to_owned();
         let request = self.request;
@@ -54,8 +54,8 @@ where
     let (metadata, extensions, message) = request.into_parts();
     match Req::decode(message) {
         Ok(message) => {
-            let answer = call(Request::from_parts(metadata, extensions, message));
-            Box::pin(async move { Ok(answer.await?.map(|message| prefixed(&message))) })
+            let response = call(Request::from_parts(metadata, extensions, message));
+            Box::pin(async move { Ok(response.await?.map(|message| prefixed(&message))) })
         }
         // tonic's server gives the same status.
         Err(error) => Box::pin(std::future::ready(Err(Status::internal(error.to_string())))),

@@ -16,7 +16,7 @@ use super::{
     panics,
     shard::Shard,
 };
-use crate::context::{CallContext, direct_answer::CallFuture, error::CallError};
+use crate::context::{CallContext, direct_response::CallFuture, error::CallError};
 
 /// A call that an instance has admitted.
 pub(crate) struct Execution<'a> {
@@ -33,24 +33,24 @@ pub(crate) struct Execution<'a> {
 /// The module's code for one call, with its request.
 pub(crate) trait Work<'a> {
     /// The answer of the module, which may be its own error.
-    type Answer: 'static;
+    type Outcome: 'static;
 
     /// Begins the work on the caller's thread.
-    fn begin(self) -> BoxFuture<'a, Self::Answer>;
+    fn begin(self) -> BoxFuture<'a, Self::Outcome>;
 
     /// Begins the work on the module's own threads.
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>>;
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>>;
 }
 
 /// The call of a typed method, whose messages are not encoded.
 impl<'a, T: Send + 'static> Work<'a> for CallFuture<'static, T> {
-    type Answer = Result<Response<T>, Status>;
+    type Outcome = Result<Response<T>, Status>;
 
-    fn begin(self) -> BoxFuture<'a, Self::Answer> {
+    fn begin(self) -> BoxFuture<'a, Self::Outcome> {
         self
     }
 
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>> {
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
         crossing.run(self)
     }
 }
@@ -63,7 +63,7 @@ impl Execution<'_> {
     /// # Cancel safety
     /// Dropping the future ends the call.
     #[inline]
-    pub(crate) fn run<'r, W: Work<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Answer> {
+    pub(crate) fn run<'r, W: Work<'r>>(&'r mut self, work: W) -> ModuleCall<'r, W::Outcome> {
         let Self { local, shard, path, context, check, .. } = *self;
         let pass = &mut self.pass;
         let executor = local.bulkhead.as_ref().and_then(|bulkhead| bulkhead.executor.as_ref());

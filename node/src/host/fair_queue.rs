@@ -144,12 +144,12 @@ impl FairQueue {
         Share(Some((Arc::clone(self), client)))
     }
 
-    /// Adds a call to a queue that has room for `most`. Returns `None` if there is no room for this call.
-    pub(crate) fn join(self: &Arc<Self>, claim: Claim, most: usize) -> Option<QueueTicket<'_>> {
+    /// Adds a call to a queue that has room for `max`. Returns `None` if there is no room for this call.
+    pub(crate) fn join(self: &Arc<Self>, claim: Claim, max: usize) -> Option<QueueTicket<'_>> {
         let tag = self.change(|state| {
             let own = state.rounds.range((claim.requester, 0)..=(claim.requester, u64::MAX)).next_back();
             let round = own.map_or(0, |(_, round)| *round).max(state.round) + 1;
-            if state.waiting.len() >= most && !state.displace_after(round) {
+            if state.waiting.len() >= max && !state.displace_after(round) {
                 return None;
             }
             state.arrivals += 1;
@@ -184,7 +184,7 @@ impl QueueTicket<'_> {
     }
 
     /// Waits for the call's turn, and then for `granted`. `size` returns the bytes of the request that are in this process,
-    /// and `most_bytes` is the limit for all waiting requests.
+    /// and `max_bytes` is the limit for all waiting requests.
     ///
     /// # Errors
     /// The queue has no more room for the call.
@@ -192,7 +192,7 @@ impl QueueTicket<'_> {
         self,
         granted: impl Future<Output = T>,
         mut size: impl FnMut(&mut Context<'_>) -> usize,
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> Result<(T, Share), BudgetLimit> {
         let mut granted = pin!(granted);
         let value = poll_fn(|cx| {
@@ -201,7 +201,7 @@ impl QueueTicket<'_> {
             {
                 return Poll::Ready(Ok(value));
             }
-            self.grow_to(size(cx), most_bytes)?;
+            self.grow_to(size(cx), max_bytes)?;
             Poll::Pending
         });
         let value = value.await?;
@@ -217,13 +217,13 @@ impl QueueTicket<'_> {
         Ok(state.turn == Some(self.tag))
     }
 
-    fn grow_to(&self, bytes: usize, most: usize) -> Result<(), BudgetLimit> {
+    fn grow_to(&self, bytes: usize, max: usize) -> Result<(), BudgetLimit> {
         self.queue.change(|state| {
             let known = state.waiting.get(&self.tag).ok_or(BudgetLimit::Displaced)?.bytes;
             let Some(more @ 1..) = bytes.checked_sub(known) else { return Ok(()) };
-            while state.bytes + more > most {
-                if bytes > most || !state.displace_after(self.tag.0) {
-                    return Err(BudgetLimit::Bytes(most));
+            while state.bytes + more > max {
+                if bytes > max || !state.displace_after(self.tag.0) {
+                    return Err(BudgetLimit::Bytes(max));
                 }
             }
             state.bytes += more;

@@ -46,7 +46,7 @@ use in_flight::{InFlightCounters, fence};
 /// inside is counted. For that, a call raises the count before it reads the state. The closing thread sets the state
 /// before it reads the counts, and makes all threads pass a barrier in between.
 ///
-/// **Invariant:** if [`Gate::may_answer`] accepts the answer of a call that was cut off, the call did its work before
+/// **Invariant:** if [`Gate::may_respond`] accepts the answer of a call that was cut off, the call did its work before
 /// [`Gate::cut`] returned.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
@@ -133,7 +133,7 @@ impl Gate {
     /// Runs a step of a task inside the gate, open or not. Returns `None` if the instance may not answer.
     pub(crate) fn visit<T>(self: &Arc<Self>, step: impl FnOnce() -> T) -> Option<T> {
         let pass = self.part();
-        pass.may_answer().ok()?;
+        pass.may_respond().ok()?;
         Some(step())
     }
 
@@ -167,11 +167,11 @@ impl Gate {
     /// Checks whether the answer of a call inside counts: the call was not cut off, and no other node can have taken
     /// over.
     #[inline]
-    pub(crate) fn may_answer(&self) -> Result<(), Refusal> {
+    pub(crate) fn may_respond(&self) -> Result<(), Refusal> {
         if self.cut.load(Ordering::SeqCst) == Cut::All as u8 {
             return Err(Refusal::Cut);
         }
-        if probes::is_broken(Rule::AnswerLooksAtTheLease) {
+        if probes::is_broken(Rule::ResponseChecksLease) {
             return Ok(());
         }
         if self.is_leased() { Ok(()) } else { Err(Refusal::LeaseLost) }
@@ -337,7 +337,7 @@ impl Refusal {
     pub(crate) fn of(self, module: &ModuleName, epoch: Epoch) -> CallError {
         let module = module.clone();
         match self {
-            Self::Cut => CallError::Cut { module, epoch },
+            Self::Cut => CallError::CancelledByMove { module, epoch },
             Self::LeaseLost => CallError::LeaseLost { module, epoch },
         }
     }
@@ -406,14 +406,14 @@ impl Pass {
         }
     }
 
-    /// Checks whether the call's answer counts: see [`Gate::may_answer`].
+    /// Checks whether the call's answer counts: see [`Gate::may_respond`].
     #[inline]
-    pub(crate) fn may_answer(&self) -> Result<(), Refusal> {
-        self.gate.may_answer()
+    pub(crate) fn may_respond(&self) -> Result<(), Refusal> {
+        self.gate.may_respond()
     }
 
     /// Checks whether the call's effects are part of the module's state: the call was not cut off. Whether the answer
-    /// may leave is another question: see [`Gate::may_answer`].
+    /// may leave is another question: see [`Gate::may_respond`].
     pub(crate) fn is_in_time(&self) -> Result<(), Refusal> {
         if self.gate.is_cut(false) { Err(Refusal::Cut) } else { Ok(()) }
     }
@@ -488,10 +488,10 @@ mod tests {
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "there is no lease yet");
         assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0), Some(1));
         let pass = gate.pass(CallPath::default(), Origin::Here).expect("it holds");
-        assert_eq!(pass.may_answer(), Ok(()));
+        assert_eq!(pass.may_respond(), Ok(()));
         lease.revoke();
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "it has ended");
-        assert_eq!(pass.may_answer(), Err(Refusal::LeaseLost));
+        assert_eq!(pass.may_respond(), Err(Refusal::LeaseLost));
         assert_eq!(
             lease.grant(CoarseInstant::now() + Duration::from_secs(60), 0),
             None,
@@ -499,9 +499,9 @@ mod tests {
         );
         assert_eq!(lease.grant(CoarseInstant::now() + Duration::from_secs(60), 1), Some(2));
         assert!(gate.pass(CallPath::default(), Origin::Here).is_none(), "others may have taken over in between");
-        assert_eq!(pass.may_answer(), Err(Refusal::LeaseLost));
+        assert_eq!(pass.may_respond(), Err(Refusal::LeaseLost));
         gate.open(Epoch(1), 2);
-        assert_eq!(pass.may_answer(), Ok(()), "nobody has");
+        assert_eq!(pass.may_respond(), Ok(()), "nobody has");
         gate.open(Epoch(1), 0);
         assert!(gate.pass(CallPath::default(), Origin::Here).is_some(), "a gate that needs none does not look");
     }
@@ -563,11 +563,11 @@ mod tests {
         gate.cut(Cut::Streams);
         assert!(futures_util::poll!(cut.as_mut()).is_pending());
         stream_cut.await;
-        assert_eq!(gate.may_answer(), Ok(()));
+        assert_eq!(gate.may_respond(), Ok(()));
         let ((), ()) = tokio::join!(cut, async { gate.cut(Cut::All) });
-        assert_eq!(gate.may_answer(), Err(Refusal::Cut));
+        assert_eq!(gate.may_respond(), Err(Refusal::Cut));
         gate.open(Epoch(1), 0);
-        assert_eq!(gate.may_answer(), Ok(()));
+        assert_eq!(gate.may_respond(), Ok(()));
     }
 
     /// A call that is inside after closing and draining would be lost in a move.

@@ -18,7 +18,7 @@ use crate::{
     context::{
         caller::BaggageGuard,
         delivery,
-        direct_answer::as_from_wire,
+        direct_response::as_from_wire,
         error::CallError,
         error_marks::is_committed,
         headers,
@@ -34,13 +34,13 @@ struct GrpcWork<'a> {
 }
 
 impl<'a> Work<'a> for GrpcWork<'_> {
-    type Answer = Result<Response, BoxError>;
+    type Outcome = Result<Response, BoxError>;
 
-    fn begin(self) -> BoxFuture<'a, Self::Answer> {
+    fn begin(self) -> BoxFuture<'a, Self::Outcome> {
         self.service.call(self.request)
     }
 
-    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Answer, CallError>> {
+    fn cross(self, crossing: Crossing) -> BoxFuture<'static, Result<Self::Outcome, CallError>> {
         let service = Arc::clone(self.service);
         let request = self.request;
         crossing.respond(async move { service.call(request).await })
@@ -82,8 +82,8 @@ impl Execution<'_> {
             Some(_) => EarlierTries::Remembered,
         };
         let (key, request) = kept.take_in(self.path, self.context.baggage, request).await?;
-        let reply = kept.answer(key.with_hash(hash), earlier, || self.detached(request)).await?;
-        self.shard.may_answer(&self.pass)?;
+        let reply = kept.respond(key.with_hash(hash), earlier, || self.detached(request)).await?;
+        self.shard.may_respond(&self.pass)?;
         Ok(reply.response())
     }
 
@@ -94,7 +94,7 @@ impl Execution<'_> {
         let path = self.path.to_owned();
         let pass = self.pass.again();
         let baggage = BaggageGuard::again(self.context.baggage);
-        let context = self.context.begun_by(baggage.as_ref().map(BaggageGuard::id));
+        let context = self.context.started_by(baggage.as_ref().map(BaggageGuard::id));
         async move {
             let _baggage = baggage;
             // The table must keep the answer of each call that has had its effect, even if the lease is lost. Each caller
@@ -115,12 +115,12 @@ impl Execution<'_> {
     /// # Cancel safety
     /// Dropping the future ends the call.
     pub(crate) async fn call(&mut self, service: &Arc<dyn GrpcService>, request: Request) -> Result<Response, Status> {
-        let answer = self.run(GrpcWork { service, request }).await?;
+        let response = self.run(GrpcWork { service, request }).await?;
         // The client of a page may read slowly, or keep a socket for days. The budget is for the handlers that run.
         if web::is_method(self.path) {
             self.pass.leave_budget();
         }
-        answer.map_err(|error| match Status::try_from_error(error) {
+        response.map_err(|error| match Status::try_from_error(error) {
             Ok(status) => as_from_wire(status),
             Err(error) => CallError::Service { module: self.shard.name.clone(), error: with_causes(&*error) }.into(),
         })

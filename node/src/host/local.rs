@@ -101,9 +101,9 @@ impl Local {
     /// Returns the service's methods on encoded messages, if they are known. Returns `None` for a request that needs the
     /// tonic server: only that refuses a message for its `size`, and compresses an answer.
     pub(crate) fn encoded(&self, size: usize, headers: &HeaderMap) -> Option<&Arc<dyn EncodedService>> {
-        let EncodedMethods { service, most, compresses } = self.direct.as_ref()?.encoded.as_ref()?;
+        let EncodedMethods { service, max, compresses } = self.direct.as_ref()?.encoded.as_ref()?;
         let is_compressed = *compresses && headers.contains_key("grpc-accept-encoding");
-        (size <= *most && !is_compressed).then_some(service)
+        (size <= *max && !is_compressed).then_some(service)
     }
 }
 
@@ -111,7 +111,7 @@ impl Local {
 struct EncodedMethods {
     service: Arc<dyn EncodedService>,
     /// The size of the largest message that the server takes.
-    most: usize,
+    max: usize,
     /// Whether the server compresses answers for the clients that accept that.
     compresses: bool,
 }
@@ -130,10 +130,10 @@ impl Direct {
         Self { local: Arc::new(local), encoded: None }
     }
 
-    /// Adds the service's methods on encoded messages. Their server takes messages of at most `most` bytes, and may compress.
+    /// Adds the service's methods on encoded messages. Their server takes messages of at most `max` bytes, and may compress.
     #[must_use]
-    pub fn carrying(self, service: Arc<dyn EncodedService>, most: Option<usize>, compresses: bool) -> Self {
-        Self { encoded: Some(EncodedMethods { service, most: most.unwrap_or(usize::MAX), compresses }), ..self }
+    pub fn carrying(self, service: Arc<dyn EncodedService>, max: Option<usize>, compresses: bool) -> Self {
+        Self { encoded: Some(EncodedMethods { service, max: max.unwrap_or(usize::MAX), compresses }), ..self }
     }
 }
 

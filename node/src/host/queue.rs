@@ -11,9 +11,9 @@ use std::{
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueLimits {
     pub(crate) wait: Duration,
-    pub(crate) most: usize,
+    pub(crate) max: usize,
     /// The most bytes of waiting requests.
-    pub(crate) most_bytes: usize,
+    pub(crate) max_bytes: usize,
 }
 
 /// The size of a queue. The calls themselves wait elsewhere.
@@ -41,18 +41,18 @@ pub(crate) struct QueuePlace<'a> {
 }
 
 impl QueuePlace<'_> {
-    /// Counts the bytes of the call as they arrive, and waits until all waiting calls have more than `most`. `size` returns
+    /// Counts the bytes of the call as they arrive, and waits until all waiting calls have more than `max`. `size` returns
     /// the bytes of the call that are on this node.
     ///
     /// # Cancel safety
     /// The bytes stay counted for as long as the place is held.
-    pub(crate) async fn overflows(&mut self, mut size: impl FnMut(&mut Context<'_>) -> usize, most: usize) {
+    pub(crate) async fn overflows(&mut self, mut size: impl FnMut(&mut Context<'_>) -> usize, max: usize) {
         poll_fn(|cx| {
             let more = size(cx).saturating_sub(self.bytes);
             self.bytes += more;
             let all = self.queue.bytes.fetch_add(more, Ordering::Relaxed).saturating_add(more);
             // Only the call that brings the bytes is refused.
-            if more > 0 && all > most { Poll::Ready(()) } else { Poll::Pending }
+            if more > 0 && all > max { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

@@ -23,9 +23,9 @@ use super::{
     module::HostedModule,
 };
 use crate::{
-    context::{direct_answer::strip_response, error::CallError},
+    context::{direct_response::strip_response, error::CallError},
     machine::probes::{self, Rule},
-    observe::{figures::Locality, observation::Place},
+    observe::{observation::Place, stats::Locality},
 };
 
 /// The node that serves a shard, as another node has reported it. This node may not know the epoch yet.
@@ -143,9 +143,9 @@ impl Shard {
         Place { locality, route: locality.as_str(), shard: &self.name, epoch: self.known_epoch() }
     }
 
-    /// Checks whether the answer of a call in this process counts: see [`Gate::may_answer`].
-    pub(crate) fn may_answer(&self, pass: &Pass) -> Result<(), CallError> {
-        pass.may_answer().map_err(|refusal| refusal.of(&self.name, pass.epoch()))
+    /// Checks whether the answer of a call in this process counts: see [`Gate::may_respond`].
+    pub(crate) fn may_respond(&self, pass: &Pass) -> Result<(), CallError> {
+        pass.may_respond().map_err(|refusal| refusal.of(&self.name, pass.epoch()))
     }
 
     /// Prepares a module's response to leave the instance that serves `epoch`. `encoded` returns the bytes of its message, if
@@ -169,7 +169,7 @@ impl Shard {
 
     /// Returns whether another node has taken over from the owner at this epoch without a handover.
     pub(crate) fn is_fenced_off(&self, epoch: Epoch) -> bool {
-        if probes::is_broken(Rule::CallerLooksAtTheFence) {
+        if probes::is_broken(Rule::CallerChecksFence) {
             return false;
         }
         epoch < self.fence()

@@ -94,7 +94,7 @@ async fn serve(router: impl WebService, request: Request) -> Result<Response, Bo
     let (mut head, mut messages) = request.into_parts();
     let exchange = match Exchange::of(head.uri.path()) {
         Some(exchange) if web::unwrap_request(&mut head).is_some() => exchange,
-        _ => return Err(Status::from(CallError::Malformed("it is no request of HTTP".to_owned())).into()),
+        _ => return Err(Status::from(CallError::MalformedCall("it is no request of HTTP".to_owned())).into()),
     };
     let verb = head.method.clone();
     let is_websocket =

@@ -15,8 +15,8 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
 use outpost_proto::{
     cluster::v1::{
-        CarryRequest, CarryResponse, MuxAnswer, MuxCall, MuxField, MuxHead, MuxOwner, MuxTrailers, carry_request,
-        carry_response, mux_answer::Trailers,
+        CarryRequest, CarryResponse, MuxCall, MuxField, MuxHead, MuxOwner, MuxReply, MuxTrailers, carry_request,
+        carry_response, mux_reply::Trailers,
     },
     id::Epoch,
     keys::KNOWN_FIELDS,
@@ -120,7 +120,7 @@ pub(crate) fn call(path: &PathAndQuery, headers: &HeaderMap, body: Bytes, way: A
 
 /// The Protobuf tag of the call in a `CarryRequest`, and of the answer in a `CarryResponse`.
 const FRAME: u8 = 1 << 3 | 2;
-/// The Protobuf tag of the body in a `MuxCall`, and in a `MuxAnswer`.
+/// The Protobuf tag of the body in a `MuxCall`, and in a `MuxReply`.
 const BODY: u8 = 4 << 3 | 2;
 
 /// The bytes that most calls have beside their body: a path, a head and a few fields.
@@ -184,8 +184,8 @@ pub(crate) fn put_cancelled(id: u64, to: &mut BytesMut) {
 /// Writes a frame of the host as a message of the stream. Returns the rest of a large message, which is not copied.
 pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) -> Option<Bytes> {
     match frame {
-        carry_response::Frame::Answer(answer) if Lane::of(answer.body.len()) == Lane::Bulk => {
-            Some(put_large(answer, to))
+        carry_response::Frame::Reply(mux_reply) if Lane::of(mux_reply.body.len()) == Lane::Bulk => {
+            Some(put_large(mux_reply, to))
         }
         frame => {
             put_message(&CarryResponse { frame: Some(frame) }, to);
@@ -195,10 +195,10 @@ pub(crate) fn put_response(frame: carry_response::Frame, to: &mut BytesMut) -> O
 }
 
 /// Writes an answer up to its body, and returns that. Protobuf takes fields in any order.
-fn put_large(mut answer: MuxAnswer, to: &mut BytesMut) -> Bytes {
-    put_frame_head(answer.encoded_len(), to);
-    let body = mem::take(&mut answer.body);
-    answer.encode(to).expect(ROOM);
+fn put_large(mut mux_reply: MuxReply, to: &mut BytesMut) -> Bytes {
+    put_frame_head(mux_reply.encoded_len(), to);
+    let body = mem::take(&mut mux_reply.body);
+    mux_reply.encode(to).expect(ROOM);
     to.put_u8(BODY);
     encode_length_delimiter(body.len(), to).expect(ROOM);
     body
@@ -274,19 +274,19 @@ pub(crate) fn request(call: MuxCall) -> Result<Request, FrameError> {
 }
 
 /// Encodes an answer that is whole.
-pub(crate) fn answer(id: u64, reply: Reply) -> MuxAnswer {
+pub(crate) fn to_mux_reply(id: u64, reply: Reply) -> MuxReply {
     let Reply { status, headers, body, trailers } = reply;
     let trailers = trailers.map(|trailers| {
         if is_ok(&trailers) { Trailers::Ok(true) } else { Trailers::Fields(MuxTrailers { fields: fields(&trailers) }) }
     });
     let http_status = if status == StatusCode::OK { 0 } else { status.as_u16().into() };
-    MuxAnswer { id, http_status, headers: fields(&headers), body, trailers, owner: None }
+    MuxReply { id, http_status, headers: fields(&headers), body, trailers, owner: None }
 }
 
 /// Returns whether an answer is small enough for its lane.
-pub(crate) fn small_enough(answer: &MuxAnswer, lane: Lane) -> bool {
-    let header_size: usize = answer.headers.iter().map(|field| field.name.len() + field.value.len()).sum();
-    answer.body.len() <= lane.max_size() && header_size <= MAX_FIELDS
+pub(crate) fn small_enough(mux_reply: &MuxReply, lane: Lane) -> bool {
+    let header_size: usize = mux_reply.headers.iter().map(|field| field.name.len() + field.value.len()).sum();
+    mux_reply.body.len() <= lane.max_size() && header_size <= MAX_FIELDS
 }
 
 /// Writes the head of a call as header fields.
@@ -314,8 +314,8 @@ fn write_head(head: MuxHead, headers: &mut HeaderMap) {
 }
 
 /// Decodes an answer of a peer.
-pub(crate) fn response(answer: MuxAnswer) -> Result<Response, FrameError> {
-    let MuxAnswer { http_status, headers: fields, body, trailers, owner, .. } = answer;
+pub(crate) fn response(mux_reply: MuxReply) -> Result<Response, FrameError> {
+    let MuxReply { http_status, headers: fields, body, trailers, owner, .. } = mux_reply;
     let trailers = match trailers {
         None => None,
         Some(Trailers::Ok(_)) => Some(ok()),
@@ -477,7 +477,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{context::caller::BaggageGuard, security::Client};
+    use crate::{context::caller::BaggageGuard, security::ClientIdentity};
 
     fn header_map(fields: &[(&str, &str)]) -> HeaderMap {
         fields.iter().map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())).collect()
@@ -503,7 +503,7 @@ mod tests {
         let mut expected = headers.clone();
         expected.remove(header::TE);
         for hops in 1..3 {
-            let client = Arc::new(Client::new(Some("web".to_owned()), None));
+            let client = Arc::new(ClientIdentity::new(Some("web".to_owned()), None));
             let held = BaggageGuard::of(Arc::clone(&client));
             let way = Arrival {
                 hops,
@@ -555,9 +555,9 @@ mod tests {
     fn large_answer_is_written_without_a_copy_of_its_body() {
         let body = Bytes::from(vec![7; 100_000]);
         let owner = Some(MuxOwner { epoch: 7, fence: 5 });
-        let answer =
-            MuxAnswer { id: 9, body: body.clone(), trailers: Some(Trailers::Ok(true)), owner, ..MuxAnswer::default() };
-        let frame = carry_response::Frame::Answer(answer);
+        let mux_reply =
+            MuxReply { id: 9, body: body.clone(), trailers: Some(Trailers::Ok(true)), owner, ..MuxReply::default() };
+        let frame = carry_response::Frame::Reply(mux_reply);
         let mut sent = BytesMut::new();
         let tail = put_response(frame.clone(), &mut sent).unwrap();
         assert_eq!(tail.as_ptr(), body.as_ptr());
@@ -580,7 +580,7 @@ mod tests {
     #[test]
     fn compact_head_decodes_like_header_fields() {
         let (chain_low, chain_high) = CallPath::of("cart").to_bits();
-        let client = Client::new(Some("web".to_owned()), None);
+        let client = ClientIdentity::new(Some("web".to_owned()), None);
         let told = client.encoded().clone();
         let head = MuxHead {
             epoch: 7,
@@ -611,8 +611,8 @@ mod tests {
             &header_map(&[("content-type", "application/grpc"), ("grpc-timeout", "1500000n")])
         );
         let owner = MuxOwner { epoch: 7, fence: 5 };
-        let answered = response(MuxAnswer { owner: Some(owner), ..MuxAnswer::default() }).unwrap();
-        let told = (headers::epoch_of(answered.headers()), headers::fence_of(answered.headers()));
+        let responded = response(MuxReply { owner: Some(owner), ..MuxReply::default() }).unwrap();
+        let told = (headers::epoch_of(responded.headers()), headers::fence_of(responded.headers()));
         assert_eq!(told, (Some(Epoch(7)), Some(Epoch(5))));
     }
 
@@ -629,8 +629,8 @@ mod tests {
         ] {
             let headers = header_map(&[("content-type", "application/grpc"), ("outpost-epoch", "3"), ("x", "y")]);
             let reply = Reply { status, headers, body: Bytes::from_static(body.as_bytes()), trailers };
-            let sent = answer(1, Reply::read(reply.response()).await);
-            let arrived = response(MuxAnswer::decode(&*sent.encode_to_vec()).unwrap()).unwrap();
+            let sent = to_mux_reply(1, Reply::read(reply.response()).await);
+            let arrived = response(MuxReply::decode(&*sent.encode_to_vec()).unwrap()).unwrap();
             assert_eq!(Reply::read(arrived).await, reply);
         }
     }
@@ -689,8 +689,8 @@ mod tests {
             if let Ok(call) = MuxCall::decode(&*bytes) {
                 let _ = request(call);
             }
-            if let Ok(answer) = MuxAnswer::decode(&*bytes) {
-                let _ = response(answer);
+            if let Ok(mux_reply) = MuxReply::decode(&*bytes) {
+                let _ = response(mux_reply);
             }
         }
 

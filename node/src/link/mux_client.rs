@@ -23,7 +23,7 @@ use futures_util::StreamExt as _;
 use http_body::Frame;
 use indexmap::IndexMap;
 use outpost_proto::{
-    cluster::v1::{CarryResponse, MuxAnswer, MuxParcel, carry_response},
+    cluster::v1::{CarryResponse, MuxParcel, MuxReply, carry_response},
     id::ModuleName,
 };
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ const MAX_UNSENT: usize = 8 << 20;
 /// How a call ended.
 #[derive(Debug)]
 pub(crate) enum MuxOutcome {
-    Answered(MuxAnswer),
+    Responded(MuxReply),
     /// The answer waits at the other node, to be fetched.
     Parcel {
         token: u64,
@@ -87,7 +87,7 @@ struct PendingCall {
     share: usize,
     /// The place of the call in the outbox.
     place: Place,
-    answer: oneshot::Sender<MuxOutcome>,
+    response: oneshot::Sender<MuxOutcome>,
 }
 
 impl MuxClient {
@@ -101,7 +101,7 @@ impl MuxClient {
     /// # Cancel safety
     /// Dropping the future ends the call at the peer.
     pub(crate) async fn call(&self, module: &ModuleName, mut call: EncodedCall) -> Option<MuxOutcome> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let id = self.change(|calls| {
             if calls.closed || calls.retired || calls.outbox.size() >= MAX_UNSENT {
                 return None;
@@ -114,12 +114,12 @@ impl MuxClient {
             calls.last += 1;
             let id = calls.last;
             let place = calls.outbox.put(|to| call.put(id, to));
-            calls.waiting.insert(id, PendingCall { share, place, answer: sender });
+            calls.waiting.insert(id, PendingCall { share, place, response: sender });
             Some(id)
         })?;
         drop(call);
-        let mut given_up = CancelGuard { carrier: self, id: Some(id) };
-        let ended = answer.await;
+        let mut given_up = CancelGuard { mux: self, id: Some(id) };
+        let ended = response.await;
         given_up.id = None;
         Some(ended.unwrap_or_else(|_| MuxOutcome::Broken("the stream ended".to_owned())))
     }
@@ -132,23 +132,23 @@ impl MuxClient {
     /// Handles answers until there are no more, and returns why.
     pub(crate) async fn take(
         &self,
-        mut answers: impl Stream<Item = Result<CarryResponse, Status>> + Unpin,
+        mut responses: impl Stream<Item = Result<CarryResponse, Status>> + Unpin,
     ) -> LinkError {
         let mut arrived = Vec::new();
         let mut last = None;
         let why = 'taking: loop {
             // Other tasks get their turn, however many answers there are.
             consume_budget().await;
-            let over = poll_fn(|cx| poll_arrived(&mut answers, &mut arrived, cx)).await;
+            let over = poll_fn(|cx| poll_arrived(&mut responses, &mut arrived, cx)).await;
             let mut ended = Vec::with_capacity(arrived.len());
-            for answer in arrived.drain(..) {
-                match answer.map(|response| response.frame) {
-                    Ok(Some(carry_response::Frame::Answer(answer))) => {
-                        ended.push((answer.id, MuxOutcome::Answered(answer)))
+            for received in arrived.drain(..) {
+                match received.map(|response| response.frame) {
+                    Ok(Some(carry_response::Frame::Reply(received))) => {
+                        ended.push((received.id, MuxOutcome::Responded(received)))
                     }
                     Ok(Some(carry_response::Frame::Parcel(MuxParcel { id, token }))) => {
                         self.0.lock().parcels += 1;
-                        let unfetched = PendingFetch { carrier: self.clone(), id, fetched: false };
+                        let unfetched = PendingFetch { mux: self.clone(), id, fetched: false };
                         ended.push((id, MuxOutcome::Parcel { token, unfetched }));
                     }
                     Ok(Some(carry_response::Frame::Last(id))) => {
@@ -181,7 +181,7 @@ impl MuxClient {
         for (waiting, ended) in ended {
             if let Some(waiting) = waiting {
                 // The caller may have given up in this moment.
-                let _ = waiting.answer.send(ended);
+                let _ = waiting.response.send(ended);
             }
         }
     }
@@ -230,19 +230,23 @@ impl MuxClient {
         if let Some(waker) = waker {
             waker.wake();
         }
-        for (id, PendingCall { place, answer, .. }) in waiting {
+        for (id, PendingCall { place, response, .. }) in waiting {
             let not_run = !outbox.is_taken(&place) || last.is_some_and(|last| id > last);
             let ended = if not_run { MuxOutcome::NotRun(why.to_owned()) } else { MuxOutcome::Broken(why.to_owned()) };
-            let _ = answer.send(ended);
+            let _ = response.send(ended);
         }
     }
 }
 
 /// Reads all answers that have arrived, at most [`MAX_WAITING`]. Returns whether the stream has ended.
-fn poll_arrived<T>(answers: &mut (impl Stream<Item = T> + Unpin), to: &mut Vec<T>, cx: &mut Context<'_>) -> Poll<bool> {
+fn poll_arrived<T>(
+    responses: &mut (impl Stream<Item = T> + Unpin),
+    to: &mut Vec<T>,
+    cx: &mut Context<'_>,
+) -> Poll<bool> {
     while to.len() < MAX_WAITING {
-        match answers.poll_next_unpin(cx) {
-            Poll::Ready(Some(answer)) => to.push(answer),
+        match responses.poll_next_unpin(cx) {
+            Poll::Ready(Some(response)) => to.push(response),
             Poll::Ready(None) => return Poll::Ready(true),
             Poll::Pending if to.is_empty() => return Poll::Pending,
             Poll::Pending => break,
@@ -253,14 +257,14 @@ fn poll_arrived<T>(answers: &mut (impl Stream<Item = T> + Unpin), to: &mut Vec<T
 
 /// A guard that tells the other node when a caller has given up.
 struct CancelGuard<'a> {
-    carrier: &'a MuxClient,
+    mux: &'a MuxClient,
     id: Option<u64>,
 }
 
 impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
-        self.carrier.change(|calls| {
+        self.mux.change(|calls| {
             // The other node need not hear of a call that was not sent.
             if let Some(PendingCall { place, .. }) = calls.remove(id)
                 && !calls.outbox.withdraw(place)
@@ -297,7 +301,7 @@ impl Calls {
 /// An answer that waits at the other node. Dropping this lets the other node forget the answer.
 #[derive(Debug)]
 pub(crate) struct PendingFetch {
-    carrier: MuxClient,
+    mux: MuxClient,
     id: u64,
     fetched: bool,
 }
@@ -311,7 +315,7 @@ impl PendingFetch {
 
 impl Drop for PendingFetch {
     fn drop(&mut self) {
-        self.carrier.change(|calls| {
+        self.mux.change(|calls| {
             calls.parcels -= 1;
             if !self.fetched && !calls.closed {
                 calls.cancel(self.id);
@@ -363,8 +367,8 @@ mod tests {
     }
 
     /// Calls a module.
-    async fn made(carrier: &MuxClient, module: &str, call: EncodedCall) -> Option<MuxOutcome> {
-        carrier.call(&ModuleName::parse(module).unwrap(), call).await
+    async fn made(mux: &MuxClient, module: &str, call: EncodedCall) -> Option<MuxOutcome> {
+        mux.call(&ModuleName::parse(module).unwrap(), call).await
     }
 
     /// The frames that the connection gets.
@@ -374,8 +378,8 @@ mod tests {
     }
 
     impl Connection {
-        fn of(carrier: &MuxClient) -> Self {
-            Self { requests: carrier.requests(), read: Bytes::new() }
+        fn of(mux: &MuxClient) -> Self {
+            Self { requests: mux.requests(), read: Bytes::new() }
         }
 
         async fn next(&mut self) -> Option<carry_request::Frame> {
@@ -396,76 +400,76 @@ mod tests {
         }
     }
 
-    fn answer(id: u64) -> Result<CarryResponse, Status> {
-        let answer = MuxAnswer { id, ..MuxAnswer::default() };
-        Ok(CarryResponse { frame: Some(carry_response::Frame::Answer(answer)) })
+    fn reply_frame(id: u64) -> Result<CarryResponse, Status> {
+        let response = MuxReply { id, ..MuxReply::default() };
+        Ok(CarryResponse { frame: Some(carry_response::Frame::Reply(response)) })
     }
 
     /// Delivers all messages of the peer at once.
-    async fn said(carrier: &MuxClient, answers: Vec<Result<CarryResponse, Status>>) {
-        carrier.take(tokio_stream::iter(answers)).await;
+    async fn said(mux: &MuxClient, responses: Vec<Result<CarryResponse, Status>>) {
+        mux.take(tokio_stream::iter(responses)).await;
     }
 
     #[tokio::test]
     async fn answers_match_their_calls_in_any_order() {
-        let carrier = MuxClient::default();
-        let mut connection = Connection::of(&carrier);
-        let (to, answers) = mpsc::channel(4);
-        let mut taking = pin!(carrier.take(ReceiverStream::new(answers)));
-        let mut one = pin!(made(&carrier, "cart", call()));
-        let mut two = pin!(made(&carrier, "cart", call()));
+        let mux = MuxClient::default();
+        let mut connection = Connection::of(&mux);
+        let (to, responses) = mpsc::channel(4);
+        let mut taking = pin!(mux.take(ReceiverStream::new(responses)));
+        let mut one = pin!(made(&mux, "cart", call()));
+        let mut two = pin!(made(&mux, "cart", call()));
         assert!(poll!(one.as_mut()).is_pending() && poll!(two.as_mut()).is_pending());
         assert_eq!((connection.id().await, connection.id().await), (1, 2));
-        to.send(answer(2)).await.unwrap();
+        to.send(reply_frame(2)).await.unwrap();
         // An answer to an unknown call, and a frame of a later version.
-        to.send(answer(77)).await.unwrap();
+        to.send(reply_frame(77)).await.unwrap();
         to.send(Ok(CarryResponse::default())).await.unwrap();
         assert!(poll!(taking.as_mut()).is_pending());
-        assert!(matches!(two.await, Some(MuxOutcome::Answered(_))));
+        assert!(matches!(two.await, Some(MuxOutcome::Responded(_))));
         assert!(poll!(one.as_mut()).is_pending());
-        to.send(answer(1)).await.unwrap();
+        to.send(reply_frame(1)).await.unwrap();
         assert!(poll!(taking.as_mut()).is_pending());
-        assert!(matches!(one.await, Some(MuxOutcome::Answered(_))));
+        assert!(matches!(one.await, Some(MuxOutcome::Responded(_))));
     }
 
     #[tokio::test]
     async fn ended_stream_tells_which_calls_did_not_run() {
-        let carrier = MuxClient::default();
-        let mut connection = Connection::of(&carrier);
-        let [mut sent, mut after_last, mut left] = [0; 3].map(|_| Box::pin(made(&carrier, "cart", call())));
+        let mux = MuxClient::default();
+        let mut connection = Connection::of(&mux);
+        let [mut sent, mut after_last, mut left] = [0; 3].map(|_| Box::pin(made(&mux, "cart", call())));
         assert!(poll!(sent.as_mut()).is_pending() && poll!(after_last.as_mut()).is_pending());
         assert_eq!((connection.id().await, connection.id().await), (1, 2));
         assert!(poll!(left.as_mut()).is_pending());
-        said(&carrier, vec![Ok(CarryResponse { frame: Some(carry_response::Frame::Last(1)) })]).await;
+        said(&mux, vec![Ok(CarryResponse { frame: Some(carry_response::Frame::Last(1)) })]).await;
         assert!(matches!(sent.await, Some(MuxOutcome::Broken(_))), "it was taken, and has no answer");
         assert!(matches!(after_last.await, Some(MuxOutcome::NotRun(_))), "the peer says that it did not take it");
         assert!(matches!(left.await, Some(MuxOutcome::NotRun(_))), "it was not sent");
-        assert!(!carrier.takes_calls());
-        assert!(made(&carrier, "cart", call()).await.is_none(), "it takes no more");
+        assert!(!mux.takes_calls());
+        assert!(made(&mux, "cart", call()).await.is_none(), "it takes no more");
         assert!(connection.next().await.is_none(), "the stream of requests ends too");
     }
 
     #[tokio::test]
     async fn sent_call_may_have_run_when_stream_breaks() {
-        let carrier = MuxClient::default();
-        let mut connection = Connection::of(&carrier);
-        let mut sent = pin!(made(&carrier, "cart", call()));
-        let mut left = pin!(made(&carrier, "cart", call()));
+        let mux = MuxClient::default();
+        let mut connection = Connection::of(&mux);
+        let mut sent = pin!(made(&mux, "cart", call()));
+        let mut left = pin!(made(&mux, "cart", call()));
         assert!(poll!(sent.as_mut()).is_pending());
         assert_eq!(connection.id().await, 1);
         assert!(poll!(left.as_mut()).is_pending());
-        said(&carrier, vec![Err(Status::unavailable("reset"))]).await;
+        said(&mux, vec![Err(Status::unavailable("reset"))]).await;
         assert!(matches!(sent.await, Some(MuxOutcome::Broken(why)) if why == "reset"));
         assert!(matches!(left.await, Some(MuxOutcome::NotRun(_))));
     }
 
     #[tokio::test]
     async fn abandoned_call_is_cancelled_at_the_peer() {
-        let carrier = MuxClient::default();
-        let mut connection = Connection::of(&carrier);
+        let mux = MuxClient::default();
+        let mut connection = Connection::of(&mux);
         {
-            let mut sent = pin!(made(&carrier, "cart", call()));
-            let mut left = pin!(made(&carrier, "cart", call()));
+            let mut sent = pin!(made(&mux, "cart", call()));
+            let mut left = pin!(made(&mux, "cart", call()));
             assert!(poll!(sent.as_mut()).is_pending());
             assert_eq!(connection.id().await, 1);
             assert!(poll!(left.as_mut()).is_pending());
@@ -475,29 +479,29 @@ mod tests {
             rest.push(frame);
         }
         assert_eq!(rest, [carry_request::Frame::Cancelled(1)], "what was not sent is not sent");
-        assert!(carrier.0.lock().waiting.is_empty());
+        assert!(mux.0.lock().waiting.is_empty());
     }
 
     #[tokio::test]
     async fn waiting_calls_and_bytes_are_bounded() {
-        let carrier = MuxClient::default();
-        let mut connection = Connection::of(&carrier);
+        let mux = MuxClient::default();
+        let mut connection = Connection::of(&mux);
         let mut calls = Vec::new();
         // A module with as many calls as it may have leaves half of the rest to each module that follows.
-        for (module, most) in [("cart", 1024), ("orders", 512), ("payment", 256)] {
+        for (module, max) in [("cart", 1024), ("orders", 512), ("payment", 256)] {
             let before = calls.len();
-            calls.extend(iter::repeat_with(|| Box::pin(made(&carrier, module, call()))).map_while(|mut call| {
+            calls.extend(iter::repeat_with(|| Box::pin(made(&mux, module, call()))).map_while(|mut call| {
                 let is_taken = call.as_mut().now_or_never().is_none();
                 is_taken.then_some(call)
             }));
-            assert_eq!(calls.len() - before, most, "of {module}");
+            assert_eq!(calls.len() - before, max, "of {module}");
         }
         // Callers give up again and again, while the connection takes nothing.
         calls.clear();
         let large = || EncodedCall::new(&MuxCall { body: vec![0; 32 << 10].into(), ..MuxCall::default() });
-        let taken = (0..1000).take_while(|_| made(&carrier, "cart", large()).now_or_never().is_none()).count();
+        let taken = (0..1000).take_while(|_| made(&mux, "cart", large()).now_or_never().is_none()).count();
         assert!((200..300).contains(&taken), "{taken} of 32 KiB each");
         assert!(connection.next().await.is_none(), "nobody waits for any of them");
-        assert!(made(&carrier, "cart", call()).now_or_never().is_none(), "there is room again");
+        assert!(made(&mux, "cart", call()).now_or_never().is_none(), "there is room again");
     }
 }

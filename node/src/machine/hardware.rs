@@ -34,8 +34,8 @@ fn features() -> Vec<&'static str> {
 fn listed(root: &Path) -> BTreeMap<&'static str, String> {
     let mut gpus = vec!["nvidia"; devices(root, "dev", "nvidia").len()];
     gpus.extend(devices(root, "dev/dri", "renderD").iter().filter_map(|device| gpu_vendor(root, device)));
-    let others = [("dev/accel", "accel"), ("dev", "accel"), ("dev", "neuron")]
-        .map(|(folder, name)| devices(root, folder, name).len());
+    let others =
+        [("dev/accel", "accel"), ("dev", "accel"), ("dev", "neuron")].map(|(dir, name)| devices(root, dir, name).len());
     let kibibytes = read(root, "proc/meminfo")
         .strip_prefix("MemTotal:")
         .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
@@ -59,8 +59,8 @@ fn read(root: &Path, path: &str) -> String {
 }
 
 /// Returns the names in a folder that consist of `prefix` and a number.
-fn devices(root: &Path, folder: &str, prefix: &str) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(root.join(folder)) else { return Vec::new() };
+fn devices(root: &Path, dir: &str, prefix: &str) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(root.join(dir)) else { return Vec::new() };
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     names.filter(|name| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok())).collect()
 }

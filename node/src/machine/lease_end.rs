@@ -91,7 +91,7 @@ impl LeaseEnd {
     /// Whether the lease holds, and has held without a gap since this term began.
     #[inline]
     pub(crate) fn holds(&self, term: u64) -> bool {
-        if probes::is_broken(Rule::GateLooksAtTheLease) {
+        if probes::is_broken(Rule::GateChecksLease) {
             return true;
         }
         self.holds_now() && self.term.load(Ordering::SeqCst) == term

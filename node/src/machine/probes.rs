@@ -21,19 +21,19 @@ pub(crate) struct Leg {
 #[cfg_attr(not(outpost_simulation), expect(unreachable_pub, reason = "the simulation names it"))]
 pub enum Rule {
     /// No node takes over before the owner's lease has ended.
-    TakeOverWaitsForTheLease,
+    FailoverWaitsForLease,
     /// A gate with a lease admits a call only while the lease holds.
-    GateLooksAtTheLease,
+    GateChecksLease,
     /// The gate checks the lease again before an answer leaves.
-    AnswerLooksAtTheLease,
+    ResponseChecksLease,
     /// A node that knows of a take-over rejects answers from before it.
-    CallerLooksAtTheFence,
+    CallerChecksFence,
     /// A call that may have run is not sent again.
     NoSecondAttempt,
     /// State is sealed only after the calls inside have finished.
     SealWaitsForCalls,
     /// Kept answers move with the state.
-    AnswersTravel,
+    DedupeCacheMoves,
     /// A store refuses the writes of an earlier owner.
     FenceIsChecked,
     /// A copy of the state is served only after its source has released the module.

@@ -102,7 +102,7 @@ pub trait Datagrams: Send + Sync {
 /// A module's answer that leaves its host, or that a node takes from another one. It is reported once for the message
 /// and once for what follows the message, or once for both.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerSighting<'a> {
+pub struct ObservedResponse<'a> {
     /// The module that answers.
     pub module: &'a str,
     /// The epoch of the gate by which the answer leaves, or the epoch that the other node reports.
@@ -134,7 +134,7 @@ pub struct Watch {
     /// Observes each call that goes to another node, in the turn of its sender.
     pub calls: fn(Hop<'_>),
     /// Observes each answer, in the turn of the node that has it.
-    pub answers: fn(AnswerSighting<'_>),
+    pub responses: fn(ObservedResponse<'_>),
 }
 
 thread_local! {
@@ -182,7 +182,7 @@ pub(crate) fn hops(module: &ModuleName, to: &NodeId, came: Leg, goes: Leg, metad
 
 pub(crate) fn passes(module: &ModuleName, epoch: Epoch, from: Option<&NodeId>, message: Option<&[u8]>) {
     if let Some(watch) = WATCH.get() {
-        (watch.answers)(AnswerSighting {
+        (watch.responses)(ObservedResponse {
             module: module.as_str(),
             epoch: epoch.0,
             from: from.map(NodeId::as_str),

@@ -158,9 +158,9 @@ impl Seeds {
         let hosts = names.iter().filter_map(|seed| if let Seed::Host(host) = seed { Some(host) } else { None });
         let lookups = hosts.map(|name| async move { (name, resolve(name).await) });
         let mut addresses = BTreeSet::new();
-        for (name, answer) in join_all(lookups).await {
-            match answer {
-                Ok(answer) => addresses.extend(answer.into_iter().filter(|address| !self.own.contains(address))),
+        for (name, response) in join_all(lookups).await {
+            match response {
+                Ok(response) => addresses.extend(response.into_iter().filter(|address| !self.own.contains(address))),
                 Err(error) => drop(problems.insert(format!("can't look up seed `{name}`: {error}; it is tried again"))),
             }
         }

@@ -233,7 +233,7 @@ impl Membership {
             known: BTreeMap::new(),
             rivals: BTreeMap::new(),
             first_seen: BTreeMap::new(),
-            patience: interval.mul_f64(phi) * 2,
+            rival_timeout: interval.mul_f64(phi) * 2,
             complaints: Complaints::default(),
             strangers: BTreeSet::new(),
             interval,
@@ -385,7 +385,7 @@ impl Membership {
             warn!(node_id = %node, "gossip does not end; it is cut off");
             chitchat.abort();
         }
-        info!(node_id = %node, told = peers.len(), "gossip ended");
+        info!(node_id = %node, notified_peers = peers.len(), "gossip ended");
     }
 
     /// Waits until gossip has ended without [`leave`](Self::leave), and returns the reason. The process should end then:
@@ -495,7 +495,7 @@ struct Run {
     /// The other processes of this node's name, with the time at which each was first noticed.
     rivals: BTreeMap<core::Process, Rival>,
     /// The time after which a rival is logged. A restarted node sees its own former process for a while.
-    patience: Duration,
+    rival_timeout: Duration,
     complaints: Complaints,
     /// The other clusters that took part in this one's gossip.
     strangers: BTreeSet<String>,
@@ -659,7 +659,7 @@ impl Run {
                 self.rivals.remove(&process(id));
                 continue;
             }
-            let rival = self.rivals.entry(process(id)).or_insert(Rival::new(now, self.patience));
+            let rival = self.rivals.entry(process(id)).or_insert(Rival::new(now, self.rival_timeout));
             rival.hear(now, alive.get(id).copied().unwrap_or_default());
             // A newer process hides this one even if it has ended.
             let matters = if newer { rival.has_lasted(now) } else { rival.runs() };
@@ -718,18 +718,18 @@ fn refresh(
 #[derive(Default)]
 struct Complaints {
     last: Option<Instant>,
-    unsaid: u64,
+    suppressed: u64,
 }
 
 impl Complaints {
     fn add(&mut self, now: Instant, id: &ChitchatId, problem: &MalformedValue) {
         if self.last.is_some_and(|last| now.duration_since(last) < COMPLAIN_EVERY) {
-            self.unsaid += 1;
+            self.suppressed += 1;
             return;
         }
-        let unsaid = std::mem::take(&mut self.unsaid);
+        let suppressed = std::mem::take(&mut self.suppressed);
         self.last = Some(now);
-        warn!(peer_node_id = ?id, error = %problem, unsaid, "ignoring a node, because its gossip is invalid");
+        warn!(peer_node_id = ?id, error = %problem, suppressed, "ignoring a node, because its gossip is invalid");
     }
 }
 

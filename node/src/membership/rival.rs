@@ -22,8 +22,8 @@ pub(super) struct Rival {
 }
 
 impl Rival {
-    pub(super) fn new(now: Instant, patience: Duration) -> Self {
-        Self { deadline: now + patience, heartbeat: 0, late_beats: 0, is_judged: false }
+    pub(super) fn new(now: Instant, rival_timeout: Duration) -> Self {
+        Self { deadline: now + rival_timeout, heartbeat: 0, late_beats: 0, is_judged: false }
     }
 
     /// Notes the highest heartbeat that gossip has of the process.

@@ -36,7 +36,7 @@ use tokio::{
 };
 
 use crate::{
-    config::PlainGossip,
+    config::PlaintextGossip,
     machine::{clock, net::UdpSocket},
     security::{
         GossipKeys,
@@ -143,7 +143,7 @@ impl Socket for SealingSender {
         };
         let size = size?;
         let message = &self.buffer[..size];
-        let datagrams = if self.seal.plain == PlainGossip::Send {
+        let datagrams = if self.seal.plain == PlaintextGossip::Send {
             vec![message.to_vec()]
         } else {
             let ring = self.seal.ring();
@@ -258,7 +258,7 @@ impl Pump {
     }
 
     fn open(&mut self, datagram: &[u8], from: SocketAddr) -> Result<Option<PlainMessage>, DropReason> {
-        if self.seal.plain != PlainGossip::Refuse && datagram.starts_with(&PLAIN) {
+        if self.seal.plain != PlaintextGossip::Reject && datagram.starts_with(&PLAIN) {
             return Ok(Some(PlainMessage { from, message: datagram.to_vec() }));
         }
         self.opener.open(&self.seal.ring(), datagram, clock::wall().0 / 1000)
@@ -290,7 +290,7 @@ impl Pump {
         if self.told.elapsed() >= TELL {
             self.told = Instant::now();
             for (why, count) in std::mem::take(&mut self.dropped) {
-                tracing::warn!(count, why, last_peer = %from, "dropped datagrams that were sent to the gossip address");
+                tracing::warn!(count, reason = why, last_peer = %from, "dropped datagrams that were sent to the gossip address");
             }
             if let Some(difference) = self.seal.datagrams.clock_difference() {
                 tracing::warn!("{difference}");

@@ -17,8 +17,8 @@
 //! **Invariant:** no checkpoint is read that is older than the module's state in the store. A durable version would write it
 //! over that state.
 
+mod backend;
 mod loss;
-mod shelf;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -45,8 +45,8 @@ use tokio::{
 };
 
 use crate::{BoxError, host::dedupe::Dedupe, machine::disk, state::snapshot::ErasedState};
+pub(crate) use backend::CheckpointStore;
 use loss::CheckpointRead;
-pub(crate) use shelf::Shelf;
 pub(crate) use writer::Writer;
 
 /// The mark of a checkpoint that was written whole. It stands between the content and the digest of the content.
@@ -62,7 +62,7 @@ const SEARCHED: usize = 100_000;
 /// The checkpoints of a cluster. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoints {
-    shelf: Shelf,
+    backend: CheckpointStore,
     /// The cluster's id.
     cluster: watch::Receiver<String>,
     /// The most bytes that a state may have.
@@ -116,18 +116,23 @@ pub(crate) struct Recovery {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(shelf: Shelf, cluster: watch::Receiver<String>, limit: u64, timeout: Duration) -> Self {
-        Self { shelf, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
+    pub(crate) fn new(
+        backend: CheckpointStore,
+        cluster: watch::Receiver<String>,
+        limit: u64,
+        timeout: Duration,
+    ) -> Self {
+        Self { backend, cluster, limit, timeout, numbers: Arc::default(), foreign: Arc::default() }
     }
 
     /// Writes a small file and deletes it again, to learn whether this node could write checkpoints.
     pub(crate) async fn probe(&self) -> Result<(), BoxError> {
         // No module's name begins with an underscore.
-        let folder = format!("{}/_probe", *self.cluster.borrow());
+        let dir = format!("{}/_probe", *self.cluster.borrow());
         let name = format!("{:016x}", rand::random::<u64>());
-        self.bounded("writing a test checkpoint", self.shelf.write(&folder, &name, vec![Bytes::from_static(MAGIC)]))
+        self.bounded("writing a test checkpoint", self.backend.write(&dir, &name, vec![Bytes::from_static(MAGIC)]))
             .await?;
-        self.bounded("deleting a test checkpoint", self.shelf.delete(&folder, &name)).await
+        self.bounded("deleting a test checkpoint", self.backend.delete(&dir, &name)).await
     }
 
     /// Returns the folder of a module.
@@ -137,7 +142,7 @@ impl Checkpoints {
 
     /// Names a checkpoint for people.
     fn path(&self, module: &ModuleName, name: Name) -> String {
-        self.shelf.describe(&self.of(module), &name.file())
+        self.backend.describe(&self.of(module), &name.file())
     }
 
     /// Awaits the store or a hook of a module, for `checkpoints.timeout` at most. `step` is the subject of the errors.
@@ -156,7 +161,7 @@ impl Checkpoints {
 
     /// Returns the checkpoints of a module, the newest first. Stores differ in the order of their lists.
     async fn list(&self, module: &ModuleName) -> Result<Vec<Name>, BoxError> {
-        let files = self.bounded("a list of the store", self.shelf.list(Some(&self.of(module)), SEARCHED)).await?;
+        let files = self.bounded("a list of the store", self.backend.list(Some(&self.of(module)), SEARCHED)).await?;
         let mut names: Vec<Name> = files.iter().filter_map(|(_, file)| Name::parse(file)).collect();
         names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(names)
@@ -204,7 +209,7 @@ impl Checkpoints {
         if newest.epoch > into.epoch || (newest.epoch == into.epoch && !into.is_confirmed) {
             let text = format!(
                 "a checkpoint has epoch {}, which this cluster has not used; if a copy of a data directory has written it, \
-                 delete `{}`; if the placement log is from a backup, restart the node with cluster.epochs_above = {0}",
+                 delete `{}`; if the placement log is from a backup, restart the node with cluster.epoch_offset = {0}",
                 newest.epoch,
                 self.path(module, newest)
             );
@@ -214,7 +219,7 @@ impl Checkpoints {
         for &name in names {
             let checkpoint = self.path(module, name);
             let (object, age) =
-                self.bounded("a read of the store", self.shelf.read(&self.of(module), &name.file())).await?;
+                self.bounded("a read of the store", self.backend.read(&self.of(module), &name.file())).await?;
             let Some((kept, content)) = disk::blocking(move || content(object)).await? else {
                 tracing::warn!(%module, %checkpoint, "a checkpoint is damaged; the one before it is taken");
                 continue;
@@ -241,25 +246,25 @@ impl Checkpoints {
     /// Returns another cluster that has checkpoints of a shard's module in this store. The store is searched once.
     async fn other_cluster(&self, shard: &ModuleName) -> Option<&str> {
         let mut foreign = self.foreign.get_or_init(|| self.list_foreign()).await.iter();
-        let found = foreign.find(|(folder, _)| folder.split('.').next() == Some(shard.module()));
+        let found = foreign.find(|(dir, _)| dir.split('.').next() == Some(shard.module()));
         found.map(|(_, cluster)| cluster.as_str())
     }
 
     /// Returns the folders of modules that other clusters have in the store, each with one of these clusters.
     async fn list_foreign(&self) -> BTreeMap<String, String> {
         // The node may have the right to list only its own cluster's folder.
-        let files = self.bounded("a list of the store", self.shelf.list(None, SEARCHED)).await.unwrap_or_default();
+        let files = self.bounded("a list of the store", self.backend.list(None, SEARCHED)).await.unwrap_or_default();
         let own = self.cluster.borrow().clone();
-        let mut folders = BTreeMap::new();
-        for (folder, file) in &files {
-            if let Some((cluster, module)) = folder.split_once('/')
+        let mut dirs = BTreeMap::new();
+        for (dir, file) in &files {
+            if let Some((cluster, module)) = dir.split_once('/')
                 && cluster != own
                 && Name::parse(file).is_some()
             {
-                folders.insert(module.to_owned(), cluster.to_owned());
+                dirs.insert(module.to_owned(), cluster.to_owned());
             }
         }
-        folders
+        dirs
     }
 }
 

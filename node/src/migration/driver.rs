@@ -135,7 +135,7 @@ pub(crate) struct Deps {
     pub(crate) offers: Arc<Offers>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) resources: crate::module::Resources,
-    pub(crate) topics: Arc<crate::topics::hub::Hub>,
+    pub(crate) topics: Arc<crate::broadcast::hub::Hub>,
     pub(crate) externals: Arc<Externals>,
     pub(crate) table: Arc<Table>,
     pub(crate) waits: Arc<StartupWaits>,
@@ -146,7 +146,7 @@ pub(crate) struct Deps {
     pub(crate) limits: Limits,
     pub(crate) start_timeout: Duration,
     pub(crate) drain_timeout: Duration,
-    pub(crate) stream_grace: Duration,
+    pub(crate) stream_grace_period: Duration,
     pub(crate) seal_timeout: Duration,
     pub(crate) handover_timeout: Duration,
     /// The most bytes that a module's state may have.
@@ -324,7 +324,7 @@ impl Driver {
             let (index, factory, supply, tasks) = match self.prepare(&module) {
                 Ok(prepared) => prepared,
                 // An earlier version of the program had this module. Its assignment is kept.
-                Err(StartError::NoModule { .. }) => continue,
+                Err(StartError::UnknownModule { .. }) => continue,
                 Err(error) => return Err(error),
             };
             batch.push((index, factory, supply));
@@ -559,7 +559,7 @@ impl Driver {
         built: Vec<BuiltService>,
     ) -> MoveEvent {
         for slot in self.slots(&module) {
-            if slot.service.deliveries.keep_answers() && !self.travels(&module) {
+            if slot.service.deliveries.needs_dedupe_cache() && !self.travels(&module) {
                 tracing::warn!(
                     %module,
                     service = slot.service(),
@@ -571,8 +571,8 @@ impl Driver {
         let kept = Dedupe::new(module.clone(), self.deps.dedupe, self.deps.limits.max_message_bytes);
         if let Some(runnable) = self.modules.get(&module) {
             runnable.supervisor.facts.host.instances.watch(&tasks.gate);
-            if runnable.store.is_some() && tasks.census().is_some_and(|census| census.keeps_answers()) {
-                kept.leave_doubts_to_the_store();
+            if runnable.store.is_some() && tasks.census().is_some_and(|census| census.caches_responses()) {
+                kept.defer_unconfirmed_to_store();
             }
         }
         tracing::debug!(%module, "module started");
@@ -615,7 +615,7 @@ impl Driver {
     /// Returns what is needed to run the factory of a module once more.
     fn prepare(&self, module: &ModuleName) -> FactoryCall {
         // If there is no such module, the placement asks for one that this program lacks.
-        let runnable = self.modules.get(module).ok_or_else(|| StartError::NoModule { module: module.clone() })?;
+        let runnable = self.modules.get(module).ok_or_else(|| StartError::UnknownModule { module: module.clone() })?;
         self.prepare_as(runnable, module, runnable.shard.range)
     }
 

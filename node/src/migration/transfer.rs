@@ -373,10 +373,10 @@ impl Offer {
         let digest = out.checksum.told();
         *self.sent.lock() = Some(digest.clone());
         out.step(Step::Whole(Whole { digest: digest.clone(), bytes: out.bytes })).await?;
-        let answer = timeout(SILENCE, requests.message()).await;
-        let answer =
-            answer.map_err(|_| Status::deadline_exceeded("the target does not say that it has the state"))??;
-        match answer.and_then(|request| request.step) {
+        let response = timeout(SILENCE, requests.message()).await;
+        let response =
+            response.map_err(|_| Status::deadline_exceeded("the target does not say that it has the state"))??;
+        match response.and_then(|request| request.step) {
             Some(transfer_request::Step::Installed(installed)) if installed == digest => {
                 out.step(Step::Yours(self.release().await)).await
             }
@@ -582,11 +582,11 @@ impl StateReceiver {
                     }
                     let installed = transfer_request::Step::Installed(digest.clone());
                     let sent = to.send(TransferRequest { step: Some(installed) }).await;
-                    let answer = match sent {
+                    let response = match sent {
                         Ok(()) => responses.message().await,
                         Err(_) => Ok(None),
                     };
-                    let yours = match answer {
+                    let yours = match response {
                         Ok(Some(TransferResponse { step: Some(Step::Yours(yours)) })) => Some(yours),
                         Err(status) if is_move_over(&status) => return Err(ReceiveError::Over),
                         _ => None,

@@ -19,13 +19,13 @@ use twox_hash::XxHash3_64;
 
 use super::Context;
 use crate::{
-    context::chain::{self, Commit},
-    topics::{
+    broadcast::{
         hub::{Hub, Subscriber},
         inbox::{Gap, Keep},
         topic::Topic,
         watcher::{Watcher, typed},
     },
+    context::chain::{self, Commit},
 };
 
 /// The most bytes of a message.
@@ -99,7 +99,7 @@ impl<M: Name + Default + 'static> Broadcast<M> {
 
     /// Sends a message to the subscribers of a key. Waits for nobody.
     ///
-    /// In a method that may change an entity, and in the `change` of a durable value, the message leaves after the commit.
+    /// In a method that may change an entity, and in the `update` of a durable value, the message leaves after the commit.
     /// If the method fails, nothing is sent. If the commit fails, the subscribers get a gap in its place.
     ///
     /// # Errors

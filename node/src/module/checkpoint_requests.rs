@@ -38,7 +38,7 @@ impl CheckpointRequests {
     }
 
     /// Answers the requests up to this one, and waits for the next.
-    pub(crate) async fn answer(&self, request: u64) {
+    pub(crate) async fn respond(&self, request: u64) {
         self.written.send_replace(request);
         // `self` keeps the channel open.
         let _ = self.asked.subscribe().wait_for(|asked| *asked > request).await;

@@ -24,7 +24,9 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::{Restart, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared, tasks::TaskError};
+use super::{
+    RestartPolicy, Tasks, checkpoint_requests::CheckpointRequests, fence::Fence, shared::Shared, tasks::TaskError,
+};
 use crate::{
     BoxError, call::channel::Channel, context::trace::root, host::deliveries::DeliverySources, machine::ClusterClock,
     supervision::Supervisor,
@@ -202,17 +204,17 @@ impl Context {
     /// run at its next `await`, and the new owner starts its own. A run that has waited for [`Context::draining`] may first
     /// finish, for `cluster.seal_timeout` at most.
     ///
-    /// An error or a panic is a failure. `outpost tree` shows it. Restarts count against the module's
+    /// An error or a panic is a failure. `outpost module tree` shows it. Restarts count against the module's
     /// [limit](crate::Budget::restart_limit).
     ///
     /// ```
-    /// # use outpost::{BoxError, Context, Restart};
+    /// # use outpost::{BoxError, Context, RestartPolicy};
     /// # async fn follow_rates() -> Result<(), BoxError> { Ok(()) }
     /// # fn new(ctx: Context) {
-    /// ctx.supervise("rates", Restart::OnFailure, follow_rates);
+    /// ctx.supervise("rates", RestartPolicy::OnFailure, follow_rates);
     /// # }
     /// ```
-    pub fn supervise<F>(&self, name: &'static str, restart: Restart, task: impl FnMut() -> F + Send + 'static)
+    pub fn supervise<F>(&self, name: &'static str, restart: RestartPolicy, task: impl FnMut() -> F + Send + 'static)
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
@@ -233,7 +235,7 @@ impl Context {
     {
         let tasks = self.tasks.clone();
         let check = callable(check);
-        self.supervise("health", Restart::Always, move || check_health(tasks.clone(), pause, check.clone()));
+        self.supervise("health", RestartPolicy::Always, move || check_health(tasks.clone(), pause, check.clone()));
     }
 
     /// Runs `work` in a span of this name. The span begins a trace, unless the current call has one. The calls and the

@@ -76,7 +76,7 @@ pub enum StartError {
     FactoryCycle(Vec<ModuleName>),
     /// The cluster wants the node to run a module that its program lacks.
     #[error("module `{module}` is not part of this program")]
-    NoModule {
+    UnknownModule {
         /// The module.
         module: ModuleName,
     },
@@ -106,7 +106,7 @@ pub enum StartError {
     LogLost {
         /// The state of the log, and the remedy.
         reason: String,
-        /// The highest epoch of the cluster. The next cluster has to begin above it: `cluster.epochs_above`.
+        /// The highest epoch of the cluster. The next cluster has to begin above it: `cluster.epoch_offset`.
         epoch: u64,
     },
     /// The node can't use its store.
@@ -123,7 +123,7 @@ pub enum StartError {
     /// The program's version of a module is incompatible with the version that the cluster runs.
     #[error(
         "this version of the program is incompatible with the cluster: {problems}. Make the change compatible; if a \
-         node with the other version is gone for good, remove it with `outpost forget`. To allow these differences in this \
+         node with the other version is gone for good, remove it with `outpost node remove`. To allow these differences in this \
          rollout, add to the settings: `cluster.allow_incompatible = [{overrides}]`"
     )]
     Incompatible {

@@ -20,12 +20,12 @@ use super::{
 };
 use crate::{
     BoxError,
+    broadcast::hub::Hub,
     call::{handle::Handle, route::Route, table::Table},
     config::ModuleConfig,
     host::local::{Local, Tonic},
     state::snapshot::{ErasedState, Snapshot, State},
     store::shard_store::ShardStore,
-    topics::hub::Hub,
 };
 
 /// The needs of a module, collected from the parameters of its factory.

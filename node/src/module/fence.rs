@@ -18,7 +18,7 @@
 //! **Invariant:** a transaction that has checked a token commits before the token is replaced, or not at all. So an owner
 //! that has raised the fence sees everything that was written before.
 //!
-//! **Invariant:** all tokens of a module name one cluster. Only an operator's `outpost adopt` changes that cluster.
+//! **Invariant:** all tokens of a module name one cluster. Only an operator's `outpost module adopt` changes that cluster.
 //!
 //! The statements have no parameters, and work with any driver.
 
@@ -65,7 +65,7 @@ pub struct Fence {
 pub enum FenceError {
     /// The data belongs to another cluster.
     #[error(
-        "the database of `{module}` belongs to another cluster; if that cluster has ended for good, run `outpost adopt \
+        "the database of `{module}` belongs to another cluster; if that cluster has ended for good, run `outpost module adopt \
          {module} --from {cluster}`"
     )]
     OtherCluster {
@@ -102,7 +102,7 @@ pub enum FenceError {
         "the fence in the database of `{shard}` has no valid epoch; store `Fence::token` unchanged, and delete the damaged \
          fence while the module is stopped"
     )]
-    Damaged {
+    Corrupt {
         /// The module, or its shard.
         shard: ModuleName,
     },
@@ -166,7 +166,7 @@ impl Fence {
         let checked = if probes::is_broken(Rule::FenceIsChecked) { Ok(()) } else { self.compare(stored) };
         let Some(tasks) = &self.tasks else { return checked };
         // An owner without a lease is refused as a matter of course. So is an instance that a restart has replaced.
-        if tasks.gate().may_answer().is_err() || tasks.replacement().is_some() {
+        if tasks.gate().may_respond().is_err() || tasks.replacement().is_some() {
             return checked;
         }
         match &checked {
@@ -195,7 +195,7 @@ impl Fence {
                 cluster: stored.owner.to_owned(),
             });
         }
-        let Some(epoch) = stored.epoch else { return Err(FenceError::Damaged { shard: self.shard.clone() }) };
+        let Some(epoch) = stored.epoch else { return Err(FenceError::Corrupt { shard: self.shard.clone() }) };
         if epoch != self.epoch || stored.holder != self.holder {
             let holder = stored.holder.to_owned();
             return Err(FenceError::Replaced { shard: self.shard.clone(), ours: self.epoch, stored: epoch, holder });
@@ -219,8 +219,8 @@ mod tests {
             (None, "is behind epoch 5"),
             (Some("blue"), "has no valid epoch"),
             (Some("blue 6x n2@7"), "has no valid epoch"),
-            (Some("green 5 detached"), "`outpost adopt cart --from green`"),
-            (Some("green 1 n1@1"), "`outpost adopt cart --from green`"),
+            (Some("green 5 detached"), "`outpost module adopt cart --from green`"),
+            (Some("green 1 n1@1"), "`outpost module adopt cart --from green`"),
         ];
         for (stored, part) in cases {
             let text = fence.check(stored).unwrap_err().to_string();

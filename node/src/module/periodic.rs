@@ -6,7 +6,7 @@ use outpost_proto::id::Timestamp;
 use tokio::time::timeout;
 use twox_hash::XxHash3_64;
 
-use super::{Context, Restart, context::callable};
+use super::{Context, RestartPolicy, context::callable};
 use crate::supervision::RunTimes;
 
 impl Context {
@@ -43,7 +43,7 @@ impl Context {
         let work = callable(work);
         // The shards of a module must not all run at once.
         let phase = XxHash3_64::oneshot(format!("{} {name}", self.module()).as_bytes());
-        self.supervise(name, Restart::Always, move || {
+        self.supervise(name, RestartPolicy::Always, move || {
             let context = context.clone();
             let work = work.clone();
             async move {

@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use outpost_placement::{Count, Kind, StateClass};
 use outpost_proto::{
     graph::path,
-    id::{BadModuleName, ModuleName},
+    id::{ModuleName, ParseModuleNameError},
 };
 
-use super::{Module, answer::Question};
+use super::{Module, builder_call::Question};
 use crate::call::startup::Graph;
 
 /// A dependency that a module declares.
@@ -25,10 +25,14 @@ impl Module {
     fn faults(&self, name: &ModuleName) -> Vec<ProgramError> {
         let class = self.class();
         let mut faults = Vec::new();
-        for answer in &self.answers {
-            let first = self.first_answer(&answer.question);
-            if first != answer.code {
-                faults.push(ProgramError::Contradiction { module: name.clone(), first, second: answer.code.clone() });
+        for builder_call in &self.builder_calls {
+            let first = self.first_builder_call(&builder_call.question);
+            if first != builder_call.code {
+                faults.push(ProgramError::ConflictingOptions {
+                    module: name.clone(),
+                    first,
+                    second: builder_call.code.clone(),
+                });
             }
         }
         // The checks below would judge only the last answer.
@@ -36,20 +40,20 @@ impl Module {
             return faults;
         }
         if self.kind == Kind::External && class.is_some() {
-            let declaration = self.first_answer(&Question::State);
-            return vec![ProgramError::StateOutside { module: name.clone(), declaration }];
+            let declaration = self.first_builder_call(&Question::State);
+            return vec![ProgramError::ExternalWithState { module: name.clone(), declaration }];
         }
         if self.kind != Kind::Exclusive && (class.is_some() || !self.states.is_empty()) {
-            faults.push(ProgramError::StateOnSeveral(name.clone()));
+            faults.push(ProgramError::ReplicatedWithState(name.clone()));
         } else if !self.states.is_empty() && !class.travels() {
-            let declaration = self.first_answer(&Question::State);
-            faults.push(ProgramError::StateLeftBehind { module: name.clone(), declaration });
+            let declaration = self.first_builder_call(&Question::State);
+            faults.push(ProgramError::StateNotTransferred { module: name.clone(), declaration });
         }
         if self.states.len() > 1 {
-            faults.push(ProgramError::SeveralStates(name.clone()));
+            faults.push(ProgramError::MultipleStates(name.clone()));
         }
         if class == StateClass::Checkpointed && self.states.is_empty() {
-            faults.push(ProgramError::NoState(name.clone()));
+            faults.push(ProgramError::MissingState(name.clone()));
         }
         let mut values = self.budget.faults();
         values.extend(self.misfits());
@@ -65,14 +69,14 @@ impl Module {
             ));
         }
         for (key, problem) in values {
-            faults.push(ProgramError::Value { module: name.clone(), key, problem });
+            faults.push(ProgramError::InvalidValue { module: name.clone(), key, problem });
         }
         faults
     }
 
-    fn first_answer(&self, question: &Question) -> String {
-        let first = self.answers.iter().find(|answer| answer.question == *question);
-        first.map(|answer| answer.code.clone()).unwrap_or_default()
+    fn first_builder_call(&self, question: &Question) -> String {
+        let first = self.builder_calls.iter().find(|builder_call| builder_call.question == *question);
+        first.map(|builder_call| builder_call.code.clone()).unwrap_or_default()
     }
 }
 
@@ -82,13 +86,13 @@ impl Module {
 pub enum ProgramError {
     /// A module has an invalid name.
     #[error("{0}")]
-    Name(#[from] BadModuleName),
+    InvalidName(#[from] ParseModuleNameError),
     /// Two modules have the same name.
     #[error("two modules are named `{0}`; rename one of them")]
-    SameName(ModuleName),
+    DuplicateName(ModuleName),
     /// Two modules serve the same service, or one module serves it twice.
     #[error("module `{second}` claims service `{service}`, which module `{first}` serves already")]
-    SameService {
+    DuplicateService {
         /// The full name of the service.
         service: String,
         /// The module that was registered first.
@@ -101,7 +105,7 @@ pub enum ProgramError {
         "module `{module}` is registered with both `{first}` and `{second}`, which answer the same question; \
          say it in one call"
     )]
-    Contradiction {
+    ConflictingOptions {
         /// The module.
         module: ModuleName,
         /// The first declaration.
@@ -114,7 +118,7 @@ pub enum ProgramError {
         "the factory of module `{module}` takes a `State` or `Entities`, and with `{declaration}` a move would lose that \
          state; remove `{declaration}`"
     )]
-    StateLeftBehind {
+    StateNotTransferred {
         /// The module.
         module: ModuleName,
         /// The declaration to remove.
@@ -122,7 +126,7 @@ pub enum ProgramError {
     },
     /// An external module declares a state.
     #[error("module `{module}` is external, so no node has its state; remove `{declaration}`")]
-    StateOutside {
+    ExternalWithState {
         /// The module.
         module: ModuleName,
         /// The declaration to remove.
@@ -133,19 +137,19 @@ pub enum ProgramError {
         "module `{0}` is replicated and has state, but each node would have a separate state; remove the state, or \
          give it one host: without `.replicated(..)` and `.on_every_node()`, or for a web module with `.on_one_node()`"
     )]
-    StateOnSeveral(ModuleName),
+    ReplicatedWithState(ModuleName),
     /// A module's factory has several parameters for state.
     #[error(
         "the factory of module `{0}` has several parameters for state (`State`, `Entities`, `Durable` and so on), and a \
          module has one state; put them into one type, or into two modules"
     )]
-    SeveralStates(ModuleName),
+    MultipleStates(ModuleName),
     /// A module declares checkpoints, but its factory has no `State` parameter.
     #[error("module `{0}` is checkpointed, and its factory has no `State` parameter to write; add one")]
-    NoState(ModuleName),
+    MissingState(ModuleName),
     /// A value of a registration is out of its range.
     #[error("module `{module}` has an invalid `{key}`: {problem}")]
-    Value {
+    InvalidValue {
         /// The module.
         module: ModuleName,
         /// The name of the value.
@@ -156,7 +160,7 @@ pub enum ProgramError {
     /// A module has a handle of a service that no module serves.
     #[error("module `{module}` depends on service `{service}`, which no registered module serves; the modules are: {}",
         .known.join(", "))]
-    NoService {
+    UnknownService {
         /// The module that has the handle.
         module: ModuleName,
         /// The full name of the service.
@@ -168,7 +172,7 @@ pub enum ProgramError {
     #[error(
         "{user} takes a `Resource<{resource}>`, and nothing provides one before it; add `App::provide`, or move that up"
     )]
-    NoResource {
+    MissingResource {
         /// The module, the resource or the command.
         user: String,
         /// The name of the type.
@@ -176,7 +180,7 @@ pub enum ProgramError {
     },
     /// A resource or a command can't be registered as it is.
     #[error("{function} can't be added: {problem}")]
-    Function {
+    InvalidFunction {
         /// The resource or the command.
         function: String,
         /// The problem, and the remedy.
@@ -185,7 +189,7 @@ pub enum ProgramError {
     /// A module depends on a module that is not registered.
     #[error("module `{module}` depends on module `{dependency}`, which is not registered; the modules are: {}",
         .known.join(", "))]
-    NoModule {
+    UnknownModule {
         /// The module with the dependency.
         module: ModuleName,
         /// The name that is not registered.
@@ -213,7 +217,7 @@ impl Program {
         for module in modules {
             let name = match ModuleName::parse(&module.name) {
                 Ok(name) if names.contains(&name) => {
-                    errors.push(ProgramError::SameName(name));
+                    errors.push(ProgramError::DuplicateName(name));
                     continue;
                 }
                 Ok(name) => name,
@@ -225,7 +229,7 @@ impl Program {
             errors.extend(module.faults(&name));
             for service in &module.services {
                 if let Some(first) = served.get(service.as_str()) {
-                    errors.push(ProgramError::SameService {
+                    errors.push(ProgramError::DuplicateService {
                         service: service.clone(),
                         first: first.clone(),
                         second: name.clone(),
@@ -283,8 +287,8 @@ fn resolve(dependency: &Dependency, served: &HashMap<&str, ModuleName>, names: &
 
 fn missing(module: ModuleName, dependency: &Dependency, known: Vec<String>) -> ProgramError {
     match dependency {
-        Dependency::Service(service) => ProgramError::NoService { module, service: (*service).to_owned(), known },
-        Dependency::Module(name) => ProgramError::NoModule { module, dependency: name.clone(), known },
+        Dependency::Service(service) => ProgramError::UnknownService { module, service: (*service).to_owned(), known },
+        Dependency::Module(name) => ProgramError::UnknownModule { module, dependency: name.clone(), known },
     }
 }
 

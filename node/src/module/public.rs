@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use outpost_proto::options::{MethodDelivery, deliveries, subscriptions};
 
-use super::{Module, answer::Question, state_maker::StateParameter};
+use super::{Module, builder_call::Question, state_maker::StateParameter};
 use crate::{context::descriptors, security::PublicMethods};
 
 /// The methods that a registration exposes to clients.
@@ -64,7 +64,7 @@ impl Module {
     /// ```
     #[must_use]
     pub fn public(mut self) -> Self {
-        self.answer(Question::Clients, ".public()".to_owned());
+        self.record_builder_call(Question::Clients, ".public()".to_owned());
         self.exposure = Exposure::Public;
         self
     }
@@ -84,7 +84,7 @@ impl Module {
     #[must_use]
     pub fn public_methods<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {
         let methods: Vec<String> = methods.into_iter().map(str::to_owned).collect();
-        self.answer(Question::Clients, format!(".public_methods({methods:?})"));
+        self.record_builder_call(Question::Clients, format!(".public_methods({methods:?})"));
         self.exposure = Exposure::Methods(methods);
         self
     }

@@ -6,7 +6,7 @@ use outpost_placement::{KeyField, Keys, Sharding};
 use outpost_proto::{descriptors, routing::Routing, shard::MAX_SHARDS};
 use prost_reflect::MethodDescriptor;
 
-use super::answer::{Answer, Question};
+use super::builder_call::{BuilderCall, Question};
 use crate::{
     BoxError,
     call::shard::key_field::{KeyReader, Lookup, Router},
@@ -37,7 +37,7 @@ pub struct Shards {
     key: Option<String>,
     /// The routing of methods, by their names.
     methods: BTreeMap<String, Routing>,
-    pub(super) answers: Vec<Answer>,
+    pub(super) builder_calls: Vec<BuilderCall>,
 }
 
 /// A reason why the calls of a module can't be routed to its shards. Each message says what to write instead.
@@ -84,15 +84,15 @@ impl Default for Shards {
 }
 
 impl Shards {
-    /// Begins with 1 to 1,024 shards. From then on the cluster has the count, and only `outpost split` changes it.
+    /// Begins with 1 to 1,024 shards. From then on the cluster has the count, and only `outpost module split` changes it.
     pub fn new(count: u16) -> Self {
-        Self { count, key: None, methods: BTreeMap::new(), answers: Vec::new() }
+        Self { count, key: None, methods: BTreeMap::new(), builder_calls: Vec::new() }
     }
 
     /// Names the field of the requests that is the key: `"user_id"`, or a path such as `"owner.id"`. Handles do not know
     /// this field, so local calls are encoded.
     pub fn key(mut self, field: &str) -> Self {
-        self.answers.push(Answer { question: Question::Key, code: format!(".key({field:?})") });
+        self.builder_calls.push(BuilderCall { question: Question::Key, code: format!(".key({field:?})") });
         self.key = Some(field.to_owned());
         self
     }
@@ -113,14 +113,14 @@ impl Shards {
     }
 
     fn route(mut self, method: &str, routing: Routing, code: String) -> Self {
-        self.answers.push(Answer { question: Question::Routing(method.to_owned()), code });
+        self.builder_calls.push(BuilderCall { question: Question::Routing(method.to_owned()), code });
         self.methods.insert(method.to_owned(), routing);
         self
     }
 
     /// Returns the code that has made this value, for an error.
     pub(super) fn describe(&self) -> String {
-        let calls: String = self.answers.iter().map(|answer| answer.code.as_str()).collect();
+        let calls: String = self.builder_calls.iter().map(|builder_call| builder_call.code.as_str()).collect();
         format!("Shards::new({}){calls}", self.count)
     }
 

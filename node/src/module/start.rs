@@ -56,14 +56,14 @@ pub(crate) async fn start(
     let started = tokio::select! {
         biased;
         // Checked first: a cycle is the cause, even where a factory has failed because of it.
-        circle = waits.circle() => Err(StartError::FactoryCycle(circle)),
+        cycle = waits.cycle() => Err(StartError::FactoryCycle(cycle)),
         done = tokio::time::timeout(limit, all) => match done {
             Ok(done) => done,
             Err(_) => Err(late(waits, &unfinished.into_values().collect(), limit)),
         },
     };
     if let Err(StartError::FactoryCycle(_)) = started {
-        waits.forget_circle();
+        waits.forget_cycle();
     }
     started
 }
@@ -80,8 +80,8 @@ fn late(waits: &StartupWaits, unfinished: &BTreeSet<usize>, limit: Duration) -> 
 }
 
 fn failed(waits: &StartupWaits, index: usize, error: String) -> StartError {
-    if let Some(circle) = waits.found_circle() {
-        return StartError::FactoryCycle(circle);
+    if let Some(cycle) = waits.found_cycle() {
+        return StartError::FactoryCycle(cycle);
     }
     StartError::Factory { module: waits.names[index].clone(), error }
 }

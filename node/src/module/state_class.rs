@@ -38,7 +38,7 @@ pub enum StateClass {
     /// [`State`](crate::State) beside that database moves with the module, but is lost in a crash. Use it for a cache.
     Durable,
     /// The module keeps state in memory that can't move. One node hosts it at a time. The cluster moves it only when that
-    /// node stops, and an operator only with `--lose-state`. The state is then lost.
+    /// node stops, and an operator only with `--discard-state`. The state is then lost.
     ///
     /// This is the default of all other modules: they may hold data that exists nowhere else.
     Fixed,

@@ -47,14 +47,14 @@ use crate::{
 /// The rule that says whether a task starts again after it has ended. An error and a panic are both failures.
 ///
 /// ```
-/// # use outpost::{BoxError, Context, Restart};
+/// # use outpost::{BoxError, Context, RestartPolicy};
 /// # async fn warm_the_cache() -> Result<(), BoxError> { Ok(()) }
 /// # fn new(ctx: Context) {
-/// ctx.supervise("cache", Restart::Never, warm_the_cache);
+/// ctx.supervise("cache", RestartPolicy::Never, warm_the_cache);
 /// # }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Restart {
+pub enum RestartPolicy {
     /// The task starts again however it ends. OTP calls such a child permanent.
     Always,
     /// The task starts again after a failure, and not after `Ok`. OTP calls such a child transient.
@@ -63,7 +63,7 @@ pub enum Restart {
     Never,
 }
 
-impl Restart {
+impl RestartPolicy {
     fn as_str(self) -> &'static str {
         match self {
             Self::Always => "always",
@@ -337,14 +337,19 @@ impl Tasks {
     }
 
     /// Starts a task that runs while the instance serves. `start` must run no code of the module before its first poll.
-    pub(crate) fn supervise(&self, name: &'static str, restart: Restart, start: impl FnMut() -> Run + Send + 'static) {
+    pub(crate) fn supervise(
+        &self,
+        name: &'static str,
+        restart: RestartPolicy,
+        start: impl FnMut() -> Run + Send + 'static,
+    ) {
         let this = self.clone();
         let listed = Listing::new(self, name, restart.as_str());
         let end = self.0.late.lock().as_ref().unwrap_or(&self.0.end).clone();
         self.0.tracker.spawn(async move { end.run_until_cancelled(this.keep(listed, restart, start)).await });
     }
 
-    async fn keep(&self, mut listed: Listing, restart: Restart, mut start: impl FnMut() -> Run) {
+    async fn keep(&self, mut listed: Listing, restart: RestartPolicy, mut start: impl FnMut() -> Run) {
         let TaskSet { supervisor, stopping, .. } = &*self.0;
         let name = listed.name;
         let mut pause = Duration::ZERO;
@@ -354,7 +359,7 @@ impl Tasks {
             if let Err(error) = &ended {
                 supervisor.task_failed(name, &error.to_string());
             }
-            if let (Restart::Never, _) | (Restart::OnFailure, Ok(())) = (restart, &ended) {
+            if let (RestartPolicy::Never, _) | (RestartPolicy::OnFailure, Ok(())) = (restart, &ended) {
                 return listed.finish(ended);
             }
             let reason = match ended {
@@ -392,7 +397,7 @@ impl Tasks {
             let stopped = terms.borrow_and_update().budget.stops(listed.name);
             match shifts.borrow_and_update().clone() {
                 _ if stopped => listed.set(TaskState::Stopped),
-                Some(shift) if !shift.ending.is_cancelled() && self.0.gate.may_answer().is_ok() => return shift,
+                Some(shift) if !shift.ending.is_cancelled() && self.0.gate.may_respond().is_ok() => return shift,
                 _ => listed.set(TaskState::Waiting),
             }
             // `self` holds both senders.

@@ -2,7 +2,7 @@
 
 use outpost_placement::{Count, Kind};
 
-use super::{BuiltService, Factory, Module, StateClass, answer::Question, public::Exposure};
+use super::{BuiltService, Factory, Module, StateClass, builder_call::Question, public::Exposure};
 use crate::{
     context::web::{self, mount::Mount},
     host::web::{WebService, local},
@@ -42,7 +42,7 @@ impl Module {
     /// `/administrator`. The longest prefix wins. The router sees the whole path.
     #[must_use]
     pub fn at(mut self, prefix: &str) -> Self {
-        self.answer(Question::Prefix, format!(".at({prefix:?})"));
+        self.record_builder_call(Question::Prefix, format!(".at({prefix:?})"));
         if let Some(mount) = &mut self.mount {
             prefix.trim_end_matches('/').clone_into(&mut mount.prefix);
         }
@@ -53,7 +53,7 @@ impl Module {
     /// host comes before those without one.
     #[must_use]
     pub fn host(mut self, host: &str) -> Self {
-        self.answer(Question::Host, format!(".host({host:?})"));
+        self.record_builder_call(Question::Host, format!(".host({host:?})"));
         if let Some(mount) = &mut self.mount {
             mount.host = host.to_ascii_lowercase();
         }
@@ -77,7 +77,7 @@ impl Module {
     /// ```
     #[must_use]
     pub fn allow_cross_origin(mut self) -> Self {
-        self.answer(Question::Origins, ".allow_cross_origin()".to_owned());
+        self.record_builder_call(Question::Origins, ".allow_cross_origin()".to_owned());
         if let Some(mount) = &mut self.mount {
             mount.allows_cross_origin = true;
         }

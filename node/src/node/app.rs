@@ -9,7 +9,7 @@ use super::{
     functions::{self, Command},
 };
 use crate::{
-    config::{Configuration, Setting, Sources},
+    config::{ConfigSources, Configuration, Setting},
     machine::Switch,
     module::{Factory, Module, NodeFunction, NodeSupply, Program, ServiceSet, StartError},
     observe::interceptor::{Interceptor, Interceptors},
@@ -76,9 +76,9 @@ impl App {
     #[must_use]
     #[expect(clippy::should_implement_trait, reason = "`app + module` would not chain")]
     pub fn add(mut self, module: Module) -> Self {
-        let courier = module.courier();
+        let dispatcher = module.dispatcher();
         self.modules.push(module);
-        self.modules.extend(courier);
+        self.modules.extend(dispatcher);
         self
     }
 
@@ -163,12 +163,12 @@ impl App {
     ///
     /// # Errors
     /// [`StartError::Config`] with every fault.
-    pub fn settings(&self, sources: &Sources) -> Result<Vec<Setting>, StartError> {
+    pub fn settings(&self, sources: &ConfigSources) -> Result<Vec<Setting>, StartError> {
         Ok(self.load(sources)?.entries)
     }
 
     /// Reads the settings, and the configuration of each module and resource.
-    pub(crate) fn load(&self, sources: &Sources) -> Result<Configuration, StartError> {
+    pub(crate) fn load(&self, sources: &ConfigSources) -> Result<Configuration, StartError> {
         let modules: Vec<_> = self.modules.iter().map(|module| (module.name.as_str(), module.factory.config)).collect();
         let resources: Vec<_> = self.providers.iter().map(|it| (it.name.as_str(), it.needs.config)).collect();
         Configuration::load(sources, &modules, &resources).map_err(StartError::Config)
@@ -180,7 +180,7 @@ impl App {
     /// A fault in the modules or the settings, an address that is in use, or a factory that fails.
     /// # Cancel safety
     /// Dropping the future ends what has started.
-    pub async fn start(self, sources: &Sources) -> Result<Node, StartError> {
+    pub async fn start(self, sources: &ConfigSources) -> Result<Node, StartError> {
         let program = self.program()?;
         let configuration = self.load(sources)?;
         Node::start(self, program, configuration).await

@@ -46,7 +46,7 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The reason why a node can't be part of its cluster any more.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Failure {
+pub enum NodeFailure {
     /// Another process has this node's name, and is newer.
     #[error(
         "another process has started as node `{node}` (generation {generation}), and takes its place; if that was a \
@@ -63,7 +63,7 @@ pub enum Failure {
         "the data directory of node `{node}` is a copy of the one that the node at {address} uses; delete the copy, and give \
              each node a `node.name` of its own"
     )]
-    Copied {
+    DataDirCopied {
         /// The name of both nodes.
         node: NodeId,
         /// The address of the node that uses the original.
@@ -74,12 +74,12 @@ pub enum Failure {
     LogLost {
         /// The text says what has happened to the log, and what to do.
         reason: String,
-        /// The highest epoch of the cluster. Epochs of the next cluster must begin above it: `cluster.epochs_above`.
+        /// The highest epoch of the cluster. Epochs of the next cluster must begin above it: `cluster.epoch_offset`.
         epoch: u64,
     },
     /// The name in `cluster.advertise` has another address now.
     #[error("`cluster.advertise` stood for {before} at the start, and stands for {now} now: restart the node")]
-    Moved {
+    AddressChanged {
         /// The address at the start.
         before: SocketAddr,
         /// The present address.
@@ -176,7 +176,7 @@ impl Cluster {
     }
 
     /// Waits until this node can't be part of the cluster any more, and returns the reason.
-    pub(crate) async fn failed(&self) -> Failure {
+    pub(crate) async fn failed(&self) -> NodeFailure {
         let node = self.me.node.clone();
         // With certificates, gossip alone ends no node, since everybody with a gossip key could send this news. The log
         // confirms it a moment later by refusing the lease.
@@ -192,12 +192,12 @@ impl Cluster {
             generation
         };
         let failure = tokio::select! {
-            generation = by_gossip => Failure::Superseded { node, generation },
-            generation = first_value(self.lease.superseded.clone()) => Failure::Superseded { node, generation },
-            address = self.membership.copied() => Failure::Copied { node, address },
-            now = self.moved() => Failure::Moved { before: self.address, now },
-            reason = self.membership.ended() => Failure::Gossip(reason),
-            reason = self.log.ended() => Failure::Log(reason),
+            generation = by_gossip => NodeFailure::Superseded { node, generation },
+            generation = first_value(self.lease.superseded.clone()) => NodeFailure::Superseded { node, generation },
+            address = self.membership.copied() => NodeFailure::DataDirCopied { node, address },
+            now = self.moved() => NodeFailure::AddressChanged { before: self.address, now },
+            reason = self.membership.ended() => NodeFailure::Gossip(reason),
+            reason = self.log.ended() => NodeFailure::Log(reason),
             failure = self.log_lost() => failure,
         };
         if self.ended.is_cancelled() {
@@ -216,7 +216,7 @@ impl Cluster {
 
     /// Waits until the log is lost for good and a restart would help. If a module here has state in memory, which a
     /// restart would lose, the function never returns.
-    async fn log_lost(&self) -> Failure {
+    async fn log_lost(&self) -> NodeFailure {
         let mut lost = self.log.lost();
         // The log ends with the node.
         let Ok(Some(LogLoss { reason, .. })) =
@@ -236,12 +236,12 @@ impl Cluster {
             tracing::error!(
                 modules,
                 epoch,
-                "restart this node with cluster.epochs_above set to this epoch; the restart loses the in-memory state \
+                "restart this node with cluster.epoch_offset set to this epoch; the restart loses the in-memory state \
                  of these modules"
             );
             std::future::pending::<()>().await;
         }
-        Failure::LogLost { reason, epoch }
+        NodeFailure::LogLost { reason, epoch }
     }
 
     /// Announces to other nodes what this node serves, until the node is about to end.
@@ -302,7 +302,7 @@ impl Cluster {
     }
 
     /// Waits until as many nodes vote as should in a cluster of this size. An orchestrator takes the next node down then.
-    pub(crate) fn enough_voters(&self, most: u32) -> impl Future<Output = ()> + Send + 'static {
+    pub(crate) fn enough_voters(&self, max: u32) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.membership.members();
         let mut leadership = self.log.leadership();
         let state = self.log.state();
@@ -323,7 +323,7 @@ impl Cluster {
                     }
                 }
                 let wanted = match state.voters_set {
-                    0 => usual_voters(nodes).min(most as usize),
+                    0 => usual_voters(nodes).min(max as usize),
                     set => odd((set as usize).min(nodes)),
                 };
                 let Leadership { voters, is_in_change, .. } = leadership.borrow_and_update().clone();
@@ -368,10 +368,10 @@ impl Cluster {
             // A node that has crashed may be back soon.
             let alone = !others.iter().flatten().any(|member| member.is_available());
             alone_since = alone.then(|| alone_since.unwrap_or_else(Instant::now));
-            let patience = alone_since.map(|since: Instant| since + RETURN_TIME);
+            let give_up_at = alone_since.map(|since: Instant| since + RETURN_TIME);
             // All channels end with the node.
             tokio::select! {
-                () = sleep_until(patience.unwrap_or_else(Instant::now)), if patience.is_some() => return,
+                () = sleep_until(give_up_at.unwrap_or_else(Instant::now)), if give_up_at.is_some() => return,
                 Ok(()) = state.changed() => {}
                 Ok(()) = members.changed() => {}
                 else => return,

@@ -39,8 +39,8 @@ impl Credentials {
         let for_nodes = NodeTls { switch, ..NodeTls::load(settings, cluster)? };
         let for_gossip = GossipKeys::load(&settings.trust)?;
         let operators = OperatorAdmission::load(&settings.admin, &for_nodes)?;
-        let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_authorities.is_some());
-        let callers = CallPolicy::load(&settings.callers, services, has_certificates)?;
+        let has_certificates = ingress.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        let callers = CallPolicy::load(&settings.auth, services, has_certificates)?;
 
         let mut followed: Vec<_> = for_nodes.follows().into_iter().collect();
         followed.extend(for_clients.as_ref().and_then(Acceptor::follows));

@@ -24,14 +24,14 @@ pub(super) fn faults(app: &App) -> Vec<ProgramError> {
         let function = format!("resource `{}`", provider.name);
         faults.extend(missing(&function, &provider.needs.resources, earlier));
         if let Some(problem) = resource_problem(provider, earlier) {
-            faults.push(ProgramError::Function { function, problem });
+            faults.push(ProgramError::InvalidFunction { function, problem });
         }
     }
     for (index, Command { function: command, .. }) in app.commands.iter().enumerate() {
         let function = format!("command `{}`", command.name);
         faults.extend(missing(&function, &command.needs.resources, &app.providers));
         if let Some(problem) = command_problem(command, &app.commands[..index]) {
-            faults.push(ProgramError::Function { function, problem: problem.to_owned() });
+            faults.push(ProgramError::InvalidFunction { function, problem: problem.to_owned() });
         }
     }
     for module in &app.modules {
@@ -42,7 +42,7 @@ pub(super) fn faults(app: &App) -> Vec<ProgramError> {
 
 fn missing(user: &str, taken: &[(TypeId, &'static str)], providers: &[NodeFunction]) -> Vec<ProgramError> {
     let missing = taken.iter().filter(|resource| providers.iter().all(|provider| provider.output != **resource));
-    missing.map(|(_, resource)| ProgramError::NoResource { user: user.to_owned(), resource }).collect()
+    missing.map(|(_, resource)| ProgramError::MissingResource { user: user.to_owned(), resource }).collect()
 }
 
 const BAD_NAME: &str = "its name must consist of lower-case letters, digits and hyphens";

@@ -137,7 +137,7 @@ fn runnables(
         let runnable = Runnable {
             shard: Arc::clone(&entry.supervisor.facts.whole),
             shared,
-            activations: Arc::new(Semaphore::new(settings.node.max_activations.into())),
+            activations: Arc::new(Semaphore::new(settings.node.max_concurrent_activations.into())),
             index,
             factory: module.factory.clone(),
             config: configs.remove(name.as_str()).map(|config| Arc::new(Mutex::new(config))),
@@ -306,22 +306,22 @@ fn facts(
     notices: &mpsc::Sender<Notice>,
 ) -> Facts {
     let queue_limits = QueueLimits {
-        wait: settings.cluster.call_wait.get(),
-        most: settings.cluster.max_waiting_calls,
-        most_bytes: settings.cluster.max_waiting_bytes.in_memory(),
+        wait: settings.cluster.max_call_wait.get(),
+        max: settings.cluster.max_waiting_calls,
+        max_bytes: settings.cluster.max_waiting_bytes.in_memory(),
     };
     let mut modules = Vec::new();
     for (module, name) in app.modules.iter().zip(&program.names) {
         let class = module.class();
-        let lag = settings.supervision.shed.then(|| Arc::clone(lag));
+        let lag = settings.supervision.load_shedding.then(|| Arc::clone(lag));
         let terms = ModuleTerms {
-            answers_travel: class.travels(),
+            dedupe_cache_moves: class.travels(),
             public: module.exposed(),
             callers: callers.clone(),
             queue_limits,
             hinted: Arc::clone(wake),
             lag,
-            quick: settings.supervision.quick.get(),
+            inline_threshold: settings.supervision.inline_threshold.get(),
             layers: app.interceptors.clone(),
         };
         let supervisor = Supervisor::new(
@@ -337,7 +337,7 @@ fn facts(
             mount: module.mount.as_ref().map(ToString::to_string),
             calls: program.calls[name].iter().map(ToString::to_string).collect(),
             subscribers: subscribers::of(module, app),
-            courier: module.courier().map(|courier| courier.name),
+            dispatcher: module.dispatcher().map(|dispatcher| dispatcher.name),
             catalog: None,
         });
     }

@@ -31,7 +31,7 @@ use crate::{
 
 /// Troubles are published with every so many samples.
 const PUBLISH_EVERY: u64 = 5;
-/// A module is ejected once its stalls of one minute add up to this many times `supervision.stall`.
+/// A module is ejected once its stalls of one minute add up to this many times `supervision.stall_threshold`.
 const EJECT_AFTER: u32 = 4;
 
 /// How long `outpost status` shows a call that has lost two hosts. Its event stays.
@@ -57,7 +57,8 @@ impl Refusals {
             symptoms.push(text.to_owned().into());
         }
         if self.overloaded.sample(now, metrics.shed.load(Ordering::Relaxed)) {
-            let text = "the threads are overloaded and keep shedding calls; add CPU or nodes, and see `outpost top`";
+            let text =
+                "the threads are overloaded and keep shedding calls; add CPU or nodes, and see `outpost module top`";
             symptoms.push(text.to_owned().into());
         }
         symptoms
@@ -84,11 +85,11 @@ impl Monitor {
     pub(super) async fn run(self) {
         let modules: BTreeMap<Site, &Arc<Supervisor>> =
             self.facts.supervisors().map(|it| (it.facts.host.site, it)).collect();
-        let mut stalls = Stalls::new(self.settings.stall.get());
+        let mut stalls = Stalls::new(self.settings.stall_threshold.get());
         let mut jobs = JoinSet::new();
         let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let stuck_after = self.settings.stuck.get();
+        let stuck_after = self.settings.stuck_threshold.get();
         let mut reported = false;
         let mut have_run = BTreeMap::new();
         let mut suspects = Suspects::new();
@@ -136,15 +137,16 @@ impl Monitor {
         let threads = supervisor.threads();
         if threads == 0 {
             // A module that is alone on its node disturbs nobody.
-            let ejects = self.settings.eject && self.facts.hosted_modules().len() > 1;
+            let ejects = self.settings.evict_on_stall && self.facts.hosted_modules().len() > 1;
             for stall in stalls {
                 let starts = [FACTORY, ACTIVATION].iter().any(|name| supervisor.facts.host.site.at(name) == stall.site);
-                let eject_after = (ejects && !starts).then(|| self.settings.stall.get() * EJECT_AFTER);
+                let eject_after = (ejects && !starts).then(|| self.settings.stall_threshold.get() * EJECT_AFTER);
                 supervisor.stalled(&self.name(supervisor, stall.site), *stall, eject_after);
             }
         }
         // A module may hold its own threads, as long as one of them moves on.
-        let stuck: Vec<&Stall> = stalls.iter().filter(|stall| stall.held >= self.settings.stuck.get()).collect();
+        let stuck: Vec<&Stall> =
+            stalls.iter().filter(|stall| stall.held >= self.settings.stuck_threshold.get()).collect();
         if stuck.len() as u64 >= threads
             && let Some(stall) = stuck.iter().find(|stall| stall.held.as_secs() > stall.reported.as_secs())
         {

@@ -99,7 +99,11 @@ impl Readiness {
             if problem != published {
                 if let Some(Unready { module, error }) = &problem {
                     let what = module.as_ref().map_or("the store", ModuleName::as_str);
-                    tracing::error!(what, error, "the node is not ready: it could not serve what other nodes serve");
+                    tracing::error!(
+                        subject = what,
+                        error,
+                        "the node is not ready: it could not serve what other nodes serve"
+                    );
                 }
                 self.publish(problem.clone());
                 published = problem;

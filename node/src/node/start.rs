@@ -21,6 +21,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     Node,
     app::App,
+    broadcast,
     cluster::{Announcement, Cluster, join::Applicant},
     credentials::Credentials,
     listeners::{Listeners, ReservedPort},
@@ -31,9 +32,9 @@ use super::{
     readiness::Readiness,
     store::{self, Storage},
     stuck::Evacuation,
-    topics,
 };
 use crate::{
+    broadcast::hub::Hub,
     call::table::Table,
     config::{Configuration, ModuleValues, Settings},
     consensus::LogLoss,
@@ -52,7 +53,6 @@ use crate::{
         admin::{self as admin_api, guard},
         health, metrics,
     },
-    topics::hub::Hub,
 };
 
 /// A node reports itself as ready after this time even if too few nodes vote. A new voter needs about ten seconds.
@@ -314,7 +314,7 @@ impl<'a> Startup<'a> {
             limits: Limits { max_message_bytes: modules.max_message },
             start_timeout: settings.node.start_timeout.get(),
             drain_timeout: settings.cluster.drain_timeout.get(),
-            stream_grace: settings.cluster.stream_grace.get(),
+            stream_grace_period: settings.cluster.stream_grace_period.get(),
             seal_timeout: settings.cluster.seal_timeout.get(),
             handover_timeout: settings.cluster.handover_timeout.get(),
             max_state,
@@ -377,7 +377,7 @@ impl<'a> Startup<'a> {
             topics: Arc::clone(&self.topics),
             sockets: Arc::clone(&self.sockets),
         });
-        let following = topics::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
+        let following = broadcast::run(Arc::clone(&self.topics), cluster.view.clone(), driver.links());
         self.tasks.spawn_on(following.boxed(), workers.handle());
         if cluster.is_alone() {
             // A lone node has no other place for a module that does not start, so the node does not start either.
@@ -501,7 +501,7 @@ impl<'a> Startup<'a> {
 /// wait for longer than [`VOTERS_TIMEOUT`].
 async fn follow_voters(voters: impl Future<Output = ()>, phase: watch::Sender<Phase>) {
     if timeout(VOTERS_TIMEOUT, voters).await.is_err() {
-        tracing::warn!("fewer nodes vote than a cluster of this size should have; `outpost voters` says why");
+        tracing::warn!("fewer nodes vote than a cluster of this size should have; `outpost cluster voters` says why");
     }
     monitor::change_phase(&phase, Phase::AwaitsVoters, Phase::Serving);
 }

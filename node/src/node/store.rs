@@ -10,7 +10,7 @@ use super::app::App;
 use crate::{
     config::Settings,
     consensus::Log,
-    migration::Shelf,
+    migration::CheckpointStore,
     module::StartError,
     server::Facts,
     store::{condition::Condition, database::Database, engine::StoreError, location::Location, node_store::NodeStore},
@@ -28,7 +28,7 @@ pub(super) struct Storage {
     pub(super) store: Option<Arc<NodeStore>>,
     /// Whether some module is durable in the store.
     is_needed: bool,
-    pub(super) checkpoints: Shelf,
+    pub(super) checkpoints: CheckpointStore,
 }
 
 impl Storage {
@@ -61,9 +61,9 @@ impl Storage {
             location.map(|location| Arc::new(Database::new(location, timeout, Arc::clone(&app.store_faults))));
         let checkpoints = match &database {
             // A durable module reads the checkpoints of its earlier version.
-            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => Shelf::at(object_url)?,
-            Some(database) => Shelf::in_store(Arc::clone(database)),
-            None => Shelf::in_memory(),
+            _ if (is_checkpointed || durable.is_some()) && !object_url.is_empty() => CheckpointStore::at(object_url)?,
+            Some(database) => CheckpointStore::in_store(Arc::clone(database)),
+            None => CheckpointStore::in_memory(),
         };
         let store = match database {
             Some(database) if durable.is_some() => Some(Arc::new(NodeStore::new(database, settings))),
@@ -79,7 +79,7 @@ impl Storage {
         let reach = reach(store, &store.condition().borrow());
         match &reach {
             Ok(KnownStore { id, place }) => {
-                tracing::info!(id, place, "the durable modules have their state in this store")
+                tracing::info!(id, location = place, "the durable modules have their state in this store")
             }
             Err(problem) => tracing::error!("the node hosts no durable module for now: {problem}"),
         }

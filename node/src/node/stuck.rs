@@ -94,7 +94,7 @@ impl Evacuation {
 /// and other nodes can go on. `modules` names those that hold the workers.
 pub(super) fn all_workers(view: &View, modules: &str, may: bool, reported: bool) {
     let by = if modules.is_empty() { "code outside of the modules' calls and tasks" } else { modules };
-    let what = format!("all shared threads are stuck for longer than supervision.stuck, in {by}");
+    let what = format!("all shared threads are stuck for longer than supervision.stuck_threshold, in {by}");
     let members = Arc::clone(&view.members.borrow());
     if may && others_go_on(&view.me, &members, &view.log.leadership().borrow()) {
         tracing::error!("{what}: the process ends, so that other nodes take over (cluster.abort_when_stuck)");

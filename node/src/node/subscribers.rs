@@ -68,7 +68,7 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     for Subscriber { event, method, .. } in of(sender, app) {
         subscribers.entry(event).or_default().push(method);
     }
-    let courier = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
+    let dispatcher = app.modules.iter().find(|module| module.delivers_for.as_ref() == Some(&sender.name));
     let mut receivers = BTreeMap::new();
     let mut keys = BTreeMap::new();
     for module in &app.modules {
@@ -80,7 +80,7 @@ pub(super) fn routes(module: &Module, app: &App, program: &Program, dialect: Opt
     }
     Some(Routes {
         sender: Arc::new(DeclaredCalls { module: name.clone(), calls: program.calls[name].clone() }),
-        courier: find_module(app, program, &courier.unwrap_or(sender).name)?.1.clone(),
+        dispatcher: find_module(app, program, &dispatcher.unwrap_or(sender).name)?.1.clone(),
         subscribers,
         receivers,
         keys,

@@ -43,7 +43,7 @@ pub fn encode_all_calls(app: &mut App) {
 pub enum ReplaceError {
     /// No module has all of these services.
     #[error("no module of the program serves {}", .0.join(" and "))]
-    NoModule(Vec<String>),
+    UnknownModule(Vec<String>),
     /// The fake lacks a service of the module.
     #[error("module `{module}` also serves {service}; fake all of it with `outpost::services(a).and(b)`")]
     MissingService {
@@ -54,7 +54,7 @@ pub enum ReplaceError {
     },
     /// No resource has this type.
     #[error("the program provides no `{0}`")]
-    NoResource(&'static str),
+    UnknownResource(&'static str),
 }
 
 /// Replaces the module that has these services.
@@ -64,7 +64,7 @@ pub enum ReplaceError {
 pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(), ReplaceError> {
     let services: Vec<String> = S::names().into_iter().map(str::to_owned).collect();
     let module = app.modules.iter_mut().find(|module| services.iter().all(|service| module.services.contains(service)));
-    let module = module.ok_or_else(|| ReplaceError::NoModule(services.clone()))?;
+    let module = module.ok_or_else(|| ReplaceError::UnknownModule(services.clone()))?;
     if let Some(other) = module.services.iter().find(|service| !services.contains(service)) {
         return Err(ReplaceError::MissingService { module: module.name.clone(), service: other.clone() });
     }
@@ -78,6 +78,6 @@ pub fn fake<S: ServiceSet + Clone + Sync>(app: &mut App, servers: S) -> Result<(
 /// The program provides no resource of this type.
 pub fn provide<T: Send + Sync + 'static>(app: &mut App, value: Arc<T>) -> Result<(), ReplaceError> {
     let provider = app.providers.iter_mut().find(|provider| provider.output.0 == TypeId::of::<T>());
-    provider.ok_or(ReplaceError::NoResource(type_name::<T>()))?.replace(value);
+    provider.ok_or(ReplaceError::UnknownResource(type_name::<T>()))?.replace(value);
     Ok(())
 }

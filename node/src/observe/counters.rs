@@ -114,7 +114,7 @@ pub(crate) struct ModuleMetrics {
     /// The calls of clients.
     pub(crate) ingress: Endings,
     /// The number of clients' calls that have begun.
-    begun: [Line<AtomicU64>; SHARDS],
+    started: [Line<AtomicU64>; SHARDS],
     /// The number of those that have begun anew on another path.
     withdrawn: AtomicU64,
     /// The calls that were sent to other nodes: made here, or forwarded.
@@ -150,7 +150,7 @@ impl ModuleMetrics {
     }
 
     pub(super) fn begin(&self) {
-        self.begun[shard()].0.fetch_add(1, Ordering::Relaxed);
+        self.started[shard()].0.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn withdraw(&self) {
@@ -161,8 +161,8 @@ impl ModuleMetrics {
     pub(crate) fn of_clients(&self) -> usize {
         // Ends are read before beginnings, so that no call is missed that ends meanwhile.
         let ended = self.ingress.codes.counts().iter().sum::<u64>() + self.withdrawn.load(Ordering::Relaxed);
-        let begun: u64 = self.begun.iter().map(|line| line.0.load(Ordering::Relaxed)).sum();
-        usize::try_from(begun.saturating_sub(ended)).unwrap_or(usize::MAX)
+        let started: u64 = self.started.iter().map(|line| line.0.load(Ordering::Relaxed)).sum();
+        usize::try_from(started.saturating_sub(ended)).unwrap_or(usize::MAX)
     }
 }
 

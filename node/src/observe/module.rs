@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use outpost_proto::id::ModuleName;
 
-use super::{counters::ModuleMetrics, figures::MethodMetrics, interceptor::Interceptors};
+use super::{counters::ModuleMetrics, interceptor::Interceptors, stats::MethodMetrics};
 use crate::{context::trace::tracer::Tracer, util::Opaque};
 
 /// The metrics, the tracer and the layers of one module.

@@ -24,14 +24,14 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Status, metadata::MetadataMap};
 
 use super::{
-    figures::{Locality, Series},
     interceptor::{CallInfo, Interceptors},
     module::ModuleObserver,
+    stats::{Locality, Series},
 };
 use crate::context::{
     CallContext,
     caller::{BaggageGuard, BaggageId},
-    direct_answer::as_from_wire,
+    direct_response::as_from_wire,
     error::CallError,
     origin::Origin,
     panics::panic_text,
@@ -192,7 +192,7 @@ impl Observation {
     }
 
     /// Gives the span of a web module's call the names of HTTP.
-    pub(crate) fn answered(&self, page: Page<'_>) {
+    pub(crate) fn responded(&self, page: Page<'_>) {
         let Some((_, span)) = &self.span else { return };
         let span = span.span();
         span.set_attribute(KeyValue::new("http.response.status_code", i64::from(page.status.as_u16())));

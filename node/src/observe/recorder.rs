@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{
-    figures::{Locality, Series},
     module::ModuleObserver,
     observation::{CallStart, Callee, Observation, Place},
+    stats::{Locality, Series},
 };
 use crate::context::{CallContext, headers, origin::Origin, web::Page};
 
@@ -112,14 +112,14 @@ impl CallRecorder {
     }
 
     /// Notes the answer of a web module. The call then counts in the series of its route, if it has one.
-    pub(crate) fn answered(&mut self, page: Page<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
+    pub(crate) fn responded(&mut self, page: Page<'_>, series: impl FnOnce(&str) -> Option<Arc<Series>>) {
         if self.series.is_some()
             && let Some(series) = page.route.and_then(series)
         {
             self.series = Some(series);
         }
         if let Some(observation) = &self.location.observation {
-            observation.answered(page);
+            observation.responded(page);
         }
     }
 

@@ -12,7 +12,7 @@ use tokio_rustls::{TlsAcceptor, server};
 use super::{
     callers::ClientCertificate,
     cert_expiry::ConnectionLifetime,
-    client::Client,
+    client::ClientIdentity,
     error::TrustError,
     files::{File, FileFollower, FileValue, warn_if_open},
     node_tls::{NodeTls, Peer, in_words, refused},
@@ -52,10 +52,10 @@ impl Acceptor {
             File::new("ingress.tls.key", &settings.key),
         ];
         warn_if_open(&files[1]);
-        if let Some(authorities) = &settings.client_authorities {
-            files.push(File::new("ingress.tls.client_authorities", authorities));
-            let revocations = settings.client_revocations.as_ref();
-            files.extend(revocations.map(|path| File::new("ingress.tls.client_revocations", path)));
+        if let Some(authorities) = &settings.client_ca {
+            files.push(File::new("ingress.tls.client_ca", authorities));
+            let revocations = settings.client_crl.as_ref();
+            files.extend(revocations.map(|path| File::new("ingress.tls.client_crl", path)));
         }
         let required = settings.client_certificates == ClientCertificates::Required;
         let config = FileValue::load(files, move |files, contents| tls::for_clients(files, contents, required))?;
@@ -108,7 +108,7 @@ impl Acceptor {
                 };
                 let mutual::ClientCertificate { name, expires } = mutual::shown(shown).map_err(refused)?;
                 let until = ConnectionLifetime::client(config, changes, shown, expires);
-                let client = ClientCertificate { client: Arc::new(Client::new(Some(name), None)), expires };
+                let client = ClientCertificate { client: Arc::new(ClientIdentity::new(Some(name), None)), expires };
                 return Ok((stream, Some(RemoteEnd::Client(client)), until));
             }
             Kind::Nodes(files) => (files, false),

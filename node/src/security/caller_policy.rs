@@ -1,4 +1,4 @@
-//! The rules for calls, from the file `callers.policy`: who may call which module. Pure.
+//! The rules for calls, from the file `auth.policy`: who may call which module. Pure.
 //!
 //! The rules know who a client is, and not where it is: `server/ingress/client_admission.rs` has its address.
 //!
@@ -16,16 +16,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use outpost_proto::{id::ModuleName, text::names};
 use serde::Deserialize;
 
-use super::client::Client;
+use super::client::ClientIdentity;
 
 /// The reason why a policy can't be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PolicyError {
     #[error("{}", .0.to_string().trim_end())]
     Toml(toml::de::Error),
-    #[error("it asks for tokens, and nothing says how they are checked (`callers.tokens`)")]
+    #[error("it asks for tokens, and nothing says how they are checked (`auth.jwt`)")]
     TokensNotConfigured,
-    #[error("it asks for certificates, and clients are asked for none (`ingress.tls.client_authorities`)")]
+    #[error("it asks for certificates, and clients are asked for none (`ingress.tls.client_ca`)")]
     CertificatesNotConfigured,
     #[error("there is no module `{module}`; the modules are: {}", names(.known))]
     UnknownModule { module: ModuleName, known: Vec<ModuleName> },
@@ -101,14 +101,14 @@ impl TryFrom<String> for ClientPattern {
 }
 
 impl ClientPattern {
-    fn includes(&self, client: Option<&Client>) -> bool {
-        let token = client.and_then(Client::token);
+    fn includes(&self, client: Option<&ClientIdentity>) -> bool {
+        let token = client.and_then(ClientIdentity::token);
         match self {
             Self::Anyone => true,
             Self::Token(name) => token.is_some_and(|token| matches(name.as_ref(), token.subject())),
             Self::Scope(name) => token.is_some_and(|token| token.scopes().iter().any(|scope| name.is(scope))),
             Self::Certificate(name) => {
-                client.and_then(Client::certificate).is_some_and(|shown| matches(name.as_ref(), shown))
+                client.and_then(ClientIdentity::certificate).is_some_and(|shown| matches(name.as_ref(), shown))
             }
         }
     }
@@ -248,7 +248,7 @@ impl Policy {
     }
 
     /// Decides whether a client may call a method.
-    pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&Client>) -> Verdict {
+    pub(crate) fn client(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Verdict {
         match self.of(module, path).and_then(|callers| callers.clients.as_ref()) {
             None => Verdict::Admitted,
             Some(clients) if clients.iter().any(|who| who.includes(client)) => Verdict::Admitted,
@@ -307,13 +307,13 @@ mod tests {
         ModuleName::parse(name).unwrap()
     }
 
-    fn token(subject: &str, scopes: &[&str]) -> Option<Client> {
+    fn token(subject: &str, scopes: &[&str]) -> Option<ClientIdentity> {
         let scopes = scopes.iter().map(ToString::to_string).collect();
-        Some(Client::new(None, Some(Token::new("https://id.example".to_owned(), subject.to_owned(), scopes))))
+        Some(ClientIdentity::new(None, Some(Token::new("https://id.example".to_owned(), subject.to_owned(), scopes))))
     }
 
-    fn certificate(name: &str) -> Option<Client> {
-        Some(Client::new(Some(name.to_owned()), None))
+    fn certificate(name: &str) -> Option<ClientIdentity> {
+        Some(ClientIdentity::new(Some(name.to_owned()), None))
     }
 
     #[test]

@@ -22,12 +22,12 @@ use outpost_proto::id::ModuleName;
 use super::{
     TrustError,
     caller_policy::{Policy, PolicyError, Verdict},
-    client::Client,
+    client::ClientIdentity,
     files::{File, FileFollower, FileValue},
     tokens::{BadToken, Tokens},
 };
 use crate::{
-    config::{CallerSettings, CallersMode},
+    config::{AuthMode, AuthSettings},
     machine::clock,
 };
 
@@ -35,7 +35,7 @@ use crate::{
 /// as an extension.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientCertificate {
-    pub(crate) client: Arc<Client>,
+    pub(crate) client: Arc<ClientIdentity>,
     /// The time, since 1970, at which the certificate expires.
     pub(crate) expires: Duration,
 }
@@ -62,7 +62,7 @@ pub(crate) enum CallDenial {
 
 impl CallDenial {
     /// The names of the reasons in metrics.
-    pub(crate) const REASONS: [&str; 5] = ["token", "expired", "nameless", "client", "module"];
+    pub(crate) const REASONS: [&str; 5] = ["token", "expired", "anonymous", "client", "module"];
 
     fn reason(&self) -> usize {
         match self {
@@ -102,7 +102,7 @@ pub(crate) struct CallPolicy(Arc<Inner>);
 struct Inner {
     policy: Option<Arc<FileValue<Policy>>>,
     tokens: Option<Arc<FileValue<Tokens>>>,
-    mode: CallersMode,
+    mode: AuthMode,
     /// The warnings that were logged already. They consist of the program's own names, so their number has a bound.
     told: ArcSwap<HashSet<String>>,
     /// The number of refused calls, by reason. `audited` counts the calls that were served only because of an audit mode.
@@ -119,21 +119,21 @@ impl CallPolicy {
     /// # Errors
     /// An unusable file, or a policy that names something that does not exist.
     pub(crate) fn load(
-        settings: &CallerSettings,
+        settings: &AuthSettings,
         known: BTreeMap<ModuleName, Vec<String>>,
         certificates: bool,
     ) -> Result<Self, TrustError> {
-        let tokens = settings.tokens.is_some();
+        let tokens = settings.jwt.is_some();
         let policy = settings.policy.as_ref().map(|path| {
-            FileValue::load(vec![File::new("callers.policy", path)], move |files, contents| {
+            FileValue::load(vec![File::new("auth.policy", path)], move |files, contents| {
                 let text = String::from_utf8_lossy(&contents[0]);
                 let policy = Policy::parse(&text).map_err(|error| files[0].unusable(error))?;
                 fits(&policy, &known, tokens, certificates).map_err(|error| files[0].unusable(error))?;
                 Ok(policy)
             })
         });
-        let tokens = settings.tokens.clone().map(|tokens| {
-            FileValue::load(vec![File::new("callers.tokens.keys", &tokens.keys)], move |files, contents| {
+        let tokens = settings.jwt.clone().map(|tokens| {
+            FileValue::load(vec![File::new("auth.jwt.keys", &tokens.keys)], move |files, contents| {
                 Tokens::new(&contents[0], &tokens).map_err(|problem| files[0].unusable(problem))
             })
         });
@@ -158,7 +158,7 @@ impl CallPolicy {
         path: &str,
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
-    ) -> Result<Option<Arc<Client>>, CallDenial> {
+    ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
         let admitted = self.client(headers, certified).and_then(|client| {
             self.admits(module, path, client.as_deref())?;
             Ok(client)
@@ -190,7 +190,7 @@ impl CallPolicy {
         &self,
         headers: &HeaderMap,
         certified: Option<&ClientCertificate>,
-    ) -> Result<Option<Arc<Client>>, CallDenial> {
+    ) -> Result<Option<Arc<ClientIdentity>>, CallDenial> {
         // A connection may outlast its certificate, so each call checks the time.
         if certified.is_some_and(|certified| certified.expires <= now()) {
             return Err(CallDenial::Expired);
@@ -206,7 +206,7 @@ impl CallPolicy {
         Ok(match (certified, token) {
             (Some(certified), Some(token)) => {
                 let name = certified.certificate().map(ToOwned::to_owned);
-                Some(Arc::new(Client::new(name, token.token().cloned())))
+                Some(Arc::new(ClientIdentity::new(name, token.token().cloned())))
             }
             (Some(certified), None) => Some(Arc::clone(certified)),
             (None, token) => token,
@@ -214,21 +214,21 @@ impl CallPolicy {
     }
 
     /// Returns the client that the bearer token identifies, if there is a token and this node checks tokens.
-    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<Client>>, BadToken> {
+    fn token(&self, headers: &HeaderMap) -> Result<Option<Arc<ClientIdentity>>, BadToken> {
         let Some(tokens) = &self.0.tokens else { return Ok(None) };
         let Some(token) = bearer(headers)? else { return Ok(None) };
         tokens.now().check(token, now()).map(Some)
     }
 
     /// Checks that a client may call a public method.
-    fn admits(&self, module: &ModuleName, path: &str, client: Option<&Client>) -> Result<(), CallDenial> {
+    fn admits(&self, module: &ModuleName, path: &str, client: Option<&ClientIdentity>) -> Result<(), CallDenial> {
         let Some(policy) = &self.0.policy else { return Ok(()) };
         let verdict = policy.now().client(module, path, client);
         let denial = match verdict {
             Verdict::Admitted => return Ok(()),
             Verdict::Nameless => CallDenial::Nameless(module.clone()),
             Verdict::Refused => {
-                let why = "the policy (`callers.policy`) does not name this client";
+                let why = "the policy (`auth.policy`) does not name this client";
                 CallDenial::Client { module: module.clone(), why }
             }
         };
@@ -238,7 +238,7 @@ impl CallPolicy {
     /// Returns whether the policy refuses every client's call of a method.
     pub(crate) fn is_closed(&self, module: &ModuleName, path: &str) -> bool {
         let Some(policy) = &self.0.policy else { return false };
-        self.0.mode == CallersMode::Enforce && policy.current().is_closed(module, path)
+        self.0.mode == AuthMode::Enforce && policy.current().is_closed(module, path)
     }
 
     /// Checks a call as [`CallPolicy::admits_module`] does, by the answer that `from` remembers.
@@ -288,7 +288,7 @@ impl CallPolicy {
         if policy.now().admits(from, module, path) {
             return Ok(());
         }
-        let why = format!("the policy (`callers.policy`) names other modules for {path}");
+        let why = format!("the policy (`auth.policy`) names other modules for {path}");
         self.refuse_module(from, module, path, why)
     }
 
@@ -320,12 +320,12 @@ impl CallPolicy {
         path: &str,
         key: impl FnOnce(&CallDenial) -> String,
     ) -> Result<(), CallDenial> {
-        if self.0.mode == CallersMode::Enforce {
+        if self.0.mode == AuthMode::Enforce {
             return Err(refused);
         }
         count(&self.0.audited, &refused);
         if self.is_first(&key(&refused)) {
-            tracing::warn!(method = path, would_be = %refused, "`callers.mode = \"enforce\"` would refuse a call");
+            tracing::warn!(method = path, reason = %refused, "`auth.mode = \"enforce\"` would refuse a call");
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use outpost_proto::id::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{files::FileFollower, gossip_keys::GossipKeys, node_tls::NodeTls};
-use crate::config::PlainGossip;
+use crate::config::PlaintextGossip;
 
 /// The state of a node's certificate and gossip keys. The default is that of a node without them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl TrustSummary {
         let problem = problem.map(|problem| format!("can't use changed files: {problem}"));
         let problem = problem.or_else(|| followed.iter().find_map(|files| files.overdue()));
         let problem = problem
-            .or_else(|| plain_gossip_warning(seal?.plain))
+            .or_else(|| plaintext_gossip_warning(seal?.plain))
             .map(|problem| problem.chars().take(MAX_LENGTH).collect());
         Self {
             expires: current.as_ref().map(|current| timestamp(current.expires)).unwrap_or_default(),
@@ -61,10 +61,10 @@ fn timestamp(since_1970: Duration) -> Timestamp {
 }
 
 /// Returns a warning if a node with gossip keys still accepts or sends unencrypted gossip.
-fn plain_gossip_warning(plain: PlainGossip) -> Option<String> {
+fn plaintext_gossip_warning(plain: PlaintextGossip) -> Option<String> {
     match plain {
-        PlainGossip::Refuse => None,
-        PlainGossip::Accept => Some("gossip that is not sealed is read too (`trust.plain_gossip`)".to_owned()),
-        PlainGossip::Send => Some("gossip is sent as it is, not sealed (`trust.plain_gossip`)".to_owned()),
+        PlaintextGossip::Reject => None,
+        PlaintextGossip::Accept => Some("gossip that is not sealed is read too (`trust.plaintext_gossip`)".to_owned()),
+        PlaintextGossip::Send => Some("gossip is sent as it is, not sealed (`trust.plaintext_gossip`)".to_owned()),
     }
 }

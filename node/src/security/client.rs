@@ -8,13 +8,13 @@ use prost::Message as _;
 /// of a client never sets this identity.
 ///
 /// ```
-/// fn name(client: &outpost::Client) -> Option<&str> {
+/// fn name(client: &outpost::ClientIdentity) -> Option<&str> {
 ///     let subject = client.token().map(|token| token.subject());
 ///     subject.or(client.certificate())
 /// }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Client {
+pub struct ClientIdentity {
     certificate: Option<String>,
     token: Option<Token>,
     /// The client as other nodes receive it.
@@ -46,14 +46,14 @@ impl Token {
         &self.subject
     }
 
-    /// Returns the token's scopes: the claim that `callers.tokens.scopes_claim` names.
+    /// Returns the token's scopes: the claim that `auth.jwt.scopes_claim` names.
     #[must_use]
     pub fn scopes(&self) -> &[String] {
         &self.scopes
     }
 }
 
-impl Client {
+impl ClientIdentity {
     /// Creates a client from the name in its certificate and from its token.
     pub(crate) fn new(certificate: Option<String>, token: Option<Token>) -> Self {
         let told = token.clone().map(|Token { issuer, subject, scopes }| wire::Token { issuer, subject, scopes });
@@ -107,20 +107,21 @@ mod tests {
         let token = Token::new("https://id.example".to_owned(), "alice".to_owned(), vec!["refunds".to_owned()]);
         let some = |text: &str| Some(text.to_owned());
         for client in [
-            Client::new(None, Some(token.clone())),
-            Client::new(some("spiffe://example.org/web"), None),
-            Client::new(some("web"), Some(token)),
+            ClientIdentity::new(None, Some(token.clone())),
+            ClientIdentity::new(some("spiffe://example.org/web"), None),
+            ClientIdentity::new(some("web"), Some(token)),
         ] {
-            assert_eq!(Client::decode(client.encoded().clone()), Some(client));
+            assert_eq!(ClientIdentity::decode(client.encoded().clone()), Some(client));
         }
         let key = |certificate: &str, issuer: &str, subject: &str, scopes: &[&str]| {
             let scopes = scopes.iter().map(ToString::to_string).collect();
-            Client::new(some(certificate), Some(Token::new(issuer.to_owned(), subject.to_owned(), scopes))).key()
+            ClientIdentity::new(some(certificate), Some(Token::new(issuer.to_owned(), subject.to_owned(), scopes)))
+                .key()
         };
         assert_eq!(key("c", "i", "s", &["a"]), key("c", "i", "s", &["b"]));
         assert_ne!(key("c", "i", "s", &[]), key("ci", "", "s", &[]));
         assert_ne!(key("c", "i", "s", &[]), key("c", "is", "", &[]));
-        assert_eq!(Client::decode(Bytes::new()), None);
-        assert_eq!(Client::decode(Bytes::from_static(b"\xff")), None);
+        assert_eq!(ClientIdentity::decode(Bytes::new()), None);
+        assert_eq!(ClientIdentity::decode(Bytes::from_static(b"\xff")), None);
     }
 }

@@ -18,7 +18,7 @@ pub enum TrustError {
     },
     /// The content of a file can't be used.
     #[error("{} (`{key}`): {problem}", path.display())]
-    Unusable {
+    Invalid {
         /// The configuration key.
         key: &'static str,
         /// The file.

@@ -29,10 +29,10 @@ use crate::{
     machine::{TcpStream, disk},
 };
 
-const AUTHORITIES: &str = "external.MODULE.authorities";
+const CA: &str = "external.MODULE.ca";
 const CERTIFICATE: &str = "external.MODULE.certificate";
 const KEY: &str = "external.MODULE.key";
-const TOKEN: &str = "external.MODULE.token";
+const TOKEN: &str = "external.MODULE.token_file";
 
 static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
@@ -56,8 +56,8 @@ struct ExternalCredentials {
 
 impl ExternalTrust {
     pub(crate) fn load(settings: &ExternalSettings) -> Result<Self, TrustError> {
-        let ExternalSettings { authorities, certificate, key, token, server_name, .. } = settings;
-        let named = [(AUTHORITIES, authorities), (CERTIFICATE, certificate), (KEY, key), (TOKEN, token)];
+        let ExternalSettings { ca, certificate, key, token_file, server_name, .. } = settings;
+        let named = [(CA, ca), (CERTIFICATE, certificate), (KEY, key), (TOKEN, token_file)];
         let files = named.into_iter().filter_map(|(key, path)| Some(File::new(key, path.as_ref()?))).collect();
         Ok(Self { files: Some(Arc::new(FileValue::load(files, credentials)?)), server_name: server_name.clone() })
     }
@@ -107,7 +107,7 @@ impl ExternalTrust {
         let name = ServerName::try_from(self.server_name(of)).map_err(io::Error::other)?;
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(Either::Right).map_err(|error| {
             let remedy = match error.to_string().contains("certificate") {
-                true => "see the settings `authorities` and `server_name` in [external.MODULE]",
+                true => "see the settings `ca` and `server_name` in [external.MODULE]",
                 false => "a service without TLS has an address with http://, dns+http: or srv+http:",
             };
             io::Error::other(format!("TLS failed: {error}; {remedy}"))
@@ -120,7 +120,7 @@ fn credentials(files: &[File], contents: &[Vec<u8>]) -> Result<ExternalCredentia
     let mut chain = Vec::new();
     for (file, content) in files.iter().zip(contents) {
         match file.key {
-            AUTHORITIES => {
+            CA => {
                 let mut roots = RootCertStore::empty();
                 for root in certificates(file, content)? {
                     roots.add(root).map_err(|error| file.unusable(error))?;

@@ -46,7 +46,7 @@ impl File {
 
     /// Returns the error that the file's content can't be used.
     pub(crate) fn unusable(&self, problem: impl fmt::Display) -> TrustError {
-        TrustError::Unusable { key: self.key, path: self.path.clone(), problem: problem.to_string() }
+        TrustError::Invalid { key: self.key, path: self.path.clone(), problem: problem.to_string() }
     }
 
     fn read(&self) -> Result<Vec<u8>, TrustError> {
@@ -286,17 +286,17 @@ mod tests {
 
     /// Creates a file with a 1 in it.
     fn one() -> (tempfile::TempDir, PathBuf, FileValue<u32>) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("number");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
         let followed = FileValue::load(vec![File::new("a.b", &path)], number).unwrap();
-        (folder, path, followed)
+        (dir, path, followed)
     }
 
     #[test]
     fn unusable_file_is_reported_and_old_value_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("number");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("number");
         let load = || FileValue::load(vec![File::new("a.b", &path)], number);
         let missing = load().err().unwrap().to_string();
         assert!(missing.contains("a.b") && missing.contains("number"), "{missing}");
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn byte_order_mark_is_ignored() {
-        let (_folder, path, followed) = one();
+        let (_dir, path, followed) = one();
         fs::write(&path, "\u{feff}2").unwrap();
         follow(&followed);
         assert_eq!(*followed.current(), 2);
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn overdue_file_stays_in_force_and_is_reported() {
-        let (_folder, path, followed) = one();
+        let (_dir, path, followed) = one();
         assert_eq!(followed.overdue(), None);
         let followed = followed.due(0, |number| Some(Duration::from_secs(u64::from(*number))));
         follow(&followed);
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn file_still_being_written_is_not_put_in_force() {
-        let (_folder, path, followed) = one();
+        let (_dir, path, followed) = one();
         // Only the first digit is written yet.
         fs::write(&path, "2").unwrap();
         followed.follow();
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn fault_clears_when_the_file_is_restored() {
-        let (_folder, path, followed) = one();
+        let (_dir, path, followed) = one();
         fs::write(&path, "x").unwrap();
         follow(&followed);
         fs::write(&path, "1").unwrap();

@@ -54,7 +54,7 @@ const MAX_BOOTS: usize = 4096;
 /// The seconds for which a silent boot is remembered: longer than its datagrams would pass for new.
 const REMEMBERED: u64 = 2 * SKEW + 30;
 /// The seconds for which the missing pieces of a message are awaited.
-const PATIENCE: u64 = 2;
+const REASSEMBLY_TIMEOUT_SECS: u64 = 2;
 /// The most bytes of incomplete messages.
 const MAX_WAITING: usize = 1 << 20;
 /// The bytes that a missing piece takes.
@@ -276,14 +276,14 @@ impl fmt::Display for ClockDifference {
 impl Datagrams {
     /// The reasons to drop a datagram, with their names in metrics.
     pub(crate) const REASONS: [(DropReason, &str); 8] = [
-        (DropReason::NotSealed, "not_sealed"),
+        (DropReason::NotSealed, "unencrypted"),
         (DropReason::UnknownKey, "unknown_key"),
-        (DropReason::NotAuthentic, "not_authentic"),
+        (DropReason::NotAuthentic, "auth_failed"),
         (DropReason::Replayed, "replayed"),
-        (DropReason::OldOrClocksDiffer, "old_or_clocks_differ"),
-        (DropReason::ForAnother, "for_another"),
-        (DropReason::TooMany, "too_many"),
-        (DropReason::NotGossip, "not_gossip"),
+        (DropReason::OldOrClocksDiffer, "stale_timestamp"),
+        (DropReason::ForAnother, "wrong_recipient"),
+        (DropReason::TooMany, "over_capacity"),
+        (DropReason::NotGossip, "malformed"),
     ];
 
     pub(crate) fn count_dropped(&self, why: DropReason) {
@@ -460,7 +460,7 @@ impl Opener {
         }
         self.boots.retain(|_, boot| now.saturating_sub(boot.last) <= REMEMBERED);
         for boot in self.boots.values_mut() {
-            boot.partial.retain(|_, partial| now.saturating_sub(partial.since) <= PATIENCE);
+            boot.partial.retain(|_, partial| now.saturating_sub(partial.since) <= REASSEMBLY_TIMEOUT_SECS);
         }
         self.waiting = self.boots.values().flat_map(|boot| boot.partial.values()).map(|partial| partial.bytes).sum();
     }

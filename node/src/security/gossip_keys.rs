@@ -9,13 +9,13 @@ use super::{
     files::{File, FileFollower, FileValue, warn_if_open},
     gossip_crypto::{Datagrams, Ring},
 };
-use crate::config::{PlainGossip, TrustSettings};
+use crate::config::{PlaintextGossip, TrustSettings};
 
 /// The keys that encrypt gossip. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct GossipKeys {
     keys: Arc<FileValue<Ring>>,
-    pub(crate) plain: PlainGossip,
+    pub(crate) plain: PlaintextGossip,
     pub(crate) datagrams: Arc<Datagrams>,
 }
 
@@ -33,7 +33,7 @@ impl GossipKeys {
             let keys = keyring::parse(&text).map_err(|error| files[0].unusable(error))?;
             Ok(Ring::new(&keys))
         })?;
-        Ok(Some(Self { keys: Arc::new(keys), plain: settings.plain_gossip, datagrams: Arc::default() }))
+        Ok(Some(Self { keys: Arc::new(keys), plain: settings.plaintext_gossip, datagrams: Arc::default() }))
     }
 
     /// Returns the current keys.

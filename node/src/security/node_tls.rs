@@ -49,16 +49,15 @@ impl NodeTls {
     /// An unusable file, or the certificate of another node.
     pub(crate) fn load(settings: &Settings, cluster: &str) -> Result<Self, TrustError> {
         let trust = &settings.trust;
-        let (Some(certificate), Some(key), Some(authorities)) = (&trust.certificate, &trust.key, &trust.authorities)
-        else {
+        let (Some(certificate), Some(key), Some(authorities)) = (&trust.certificate, &trust.key, &trust.ca) else {
             return Ok(Self::default());
         };
         let mut files = vec![
             File::new("trust.certificate", certificate),
             File::new("trust.key", key),
-            File::new("trust.authorities", authorities),
+            File::new("trust.ca", authorities),
         ];
-        files.extend(trust.revocations.as_ref().map(|path| File::new("trust.revocations", path)));
+        files.extend(trust.crl.as_ref().map(|path| File::new("trust.crl", path)));
         warn_if_open(&files[1]);
         let cluster = cluster.to_owned();
         let node = settings.node.name.clone();

@@ -23,7 +23,7 @@ use outpost_identity::{
     token::{BadHash, PREFIX, Token, TokenHash},
 };
 use outpost_proto::{
-    id::{BadTimestamp, ModuleName, Timestamp},
+    id::{ModuleName, ParseTimestampError, Timestamp},
     text::names,
 };
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,7 @@ pub(crate) enum OperatorsError {
     #[error("token_sha256 of `{name}`: {error}; this has {characters} characters")]
     Hash { name: String, error: BadHash, characters: usize },
     #[error("token_sha256 of `{name}`: what comes after `until` is {error}")]
-    Expiry { name: String, error: BadTimestamp },
+    Expiry { name: String, error: ParseTimestampError },
     #[error("token_sha256 of `{name}`: {hash} is there twice, for `{other}` too; each token is one operator's")]
     DuplicateToken { name: String, hash: TokenHash, other: String },
 }
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn operator_may_call_what_its_scope_allows() {
-        let all = ["Watch", "Plan", "Move", "Drain", "Apply", "Forget", "SetVoters", "Rollback", "Unheard"];
+        let all = ["Watch", "Plan", "Move", "Drain", "Apply", "RemoveNode", "SetVoters", "Rollback", "Unheard"];
         let may = |name: &str| {
             let operator = operator(name).unwrap();
             all.iter().filter(|method| operator.may_call(method).is_ok()).count()
@@ -392,8 +392,8 @@ mod tests {
     #[test]
     fn operator_certificate_allows_everything_without_a_list() {
         let named = Operator::of(certificate("eve"), None, NOW).unwrap();
-        assert_eq!(named.may_call("Forget"), Ok(()));
-        assert_eq!(Operator::anyone(String::new()).may_call("Forget"), Ok(()));
+        assert_eq!(named.may_call("RemoveNode"), Ok(()));
+        assert_eq!(Operator::anyone(String::new()).may_call("RemoveNode"), Ok(()));
     }
 
     #[test]
@@ -432,7 +432,7 @@ mod tests {
         assert_eq!(stranger(ShownCredentials { private: false, ..shown(Some(&ci)) }, Some(&known)), Stranger::Plain);
         assert_eq!(stranger(shown(None), Some(&known)), Stranger::ShowsNothing);
         let read = Operator::of(shown(Some(&ci)), Some(&known), NOW).unwrap();
-        assert_eq!((read.may_call("Cordon"), read.may_call("Forget").is_err()), (Ok(()), true));
+        assert_eq!((read.may_call("Cordon"), read.may_call("RemoveNode").is_err()), (Ok(()), true));
     }
 
     #[test]

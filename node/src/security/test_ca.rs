@@ -15,7 +15,7 @@ use crate::{config::Settings, machine::clock};
 pub(crate) struct TestCa {
     pub(crate) pem: String,
     issuer: Issuer<'static, KeyPair>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl TestCa {
@@ -26,17 +26,17 @@ impl TestCa {
         params.subject_alt_names = vec![SanType::URI("spiffe://example.org".try_into().unwrap())];
         let key = KeyPair::generate().unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
-        Self { pem, issuer: Issuer::new(params, key), folder: tempfile::tempdir().unwrap() }
+        Self { pem, issuer: Issuer::new(params, key), dir: tempfile::tempdir().unwrap() }
     }
 
     pub(crate) fn write(&self, name: &str, content: &str) -> Option<PathBuf> {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         fs::write(&path, content).unwrap();
         Some(path)
     }
 
     pub(crate) fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.folder.path().join(name)).unwrap()
+        fs::read_to_string(self.dir.path().join(name)).unwrap()
     }
 
     /// Issues a certificate and a key for a node. They replace the files that the node may have.
@@ -70,7 +70,7 @@ impl TestCa {
             revoked_certs: nodes.iter().map(revoked).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        self.write("revocations.pem", &list.signed_by(&self.issuer).unwrap().pem().unwrap());
+        self.write("crl.pem", &list.signed_by(&self.issuer).unwrap().pem().unwrap());
     }
 
     /// Returns the credentials of a node that trusts this authority.
@@ -83,8 +83,8 @@ impl TestCa {
         let mut settings = Settings::default();
         settings.node.name = NodeId::parse(node).unwrap();
         [settings.trust.certificate, settings.trust.key] = self.issue(node, good_for);
-        settings.trust.authorities = self.write("ca.pem", &self.pem);
-        settings.trust.revocations = Some(self.folder.path().join("revocations.pem")).filter(|lists| lists.exists());
+        settings.trust.ca = self.write("ca.pem", &self.pem);
+        settings.trust.crl = Some(self.dir.path().join("crl.pem")).filter(|lists| lists.exists());
         NodeTls::load(&settings, "shop").unwrap()
     }
 }

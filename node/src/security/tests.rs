@@ -104,15 +104,15 @@ fn unusable_revocation_lists_are_reported_and_not_used() {
     for (lists, part) in [
         (String::new(), "there is no list of revoked certificates"),
         ("garbage".to_owned(), "there is no list of revoked certificates"),
-        (stranger.read("revocations.pem"), "none of the authorities"),
+        (stranger.read("crl.pem"), "none of the authorities"),
     ] {
-        let path = realm.write("revocations.pem", &lists).unwrap();
+        let path = realm.write("crl.pem", &lists).unwrap();
         let before = trust.changes();
         for _look in 0..2 {
             follows.follow();
         }
         let fault = follows.fault().unwrap();
-        let file = format!("{} (`trust.revocations`)", path.display());
+        let file = format!("{} (`trust.crl`)", path.display());
         assert!(fault.starts_with(&file) && fault.contains(part), "{fault}");
         assert_eq!(trust.changes(), before, "what was in force stays");
     }
@@ -125,7 +125,7 @@ fn outdated_revocation_list_is_reported_and_stays_in_force() {
     let trust = realm.trust("node-1");
     let followed = [trust.follows().unwrap()];
     let problem = TrustSummary::of(&trust, None, &followed).problem.unwrap();
-    assert!(problem.contains("`trust.revocations`") && problem.contains("stays in force"), "{problem}");
+    assert!(problem.contains("`trust.crl`") && problem.contains("stays in force"), "{problem}");
     realm.revoke(&["node-2"], A_DAY);
     test_ca::follow(&trust);
     assert_eq!(TrustSummary::of(&trust, None, &followed).problem, None);

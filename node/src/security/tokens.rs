@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Map, Number, Value};
 
-use super::client::{Client, Token};
-use crate::config::{TokenAlgorithm, TokenSettings};
+use super::client::{ClientIdentity, Token};
+use crate::config::{JwtSettings, TokenAlgorithm};
 
 /// The most keys of a file.
 const MAX_KEYS: usize = 64;
@@ -47,7 +47,7 @@ pub(crate) struct Tokens {
 }
 
 /// The times at which a token is valid, and the client who shows it.
-type ValidToken = (Times, Arc<Client>);
+type ValidToken = (Times, Arc<ClientIdentity>);
 
 struct Key {
     id: Option<String>,
@@ -83,13 +83,13 @@ impl Times {
 pub(crate) enum BadToken {
     #[error("the token is no JSON Web Token")]
     NotAToken,
-    #[error("the token's signature algorithm is not accepted (`callers.tokens.algorithms`)")]
+    #[error("the token's signature algorithm is not accepted (`auth.jwt.algorithms`)")]
     Algorithm,
-    #[error("none of the keys in `callers.tokens.keys` has signed the token")]
+    #[error("none of the keys in `auth.jwt.keys` has signed the token")]
     Signature,
-    #[error("the token is not of the issuer that is believed (`callers.tokens.issuer`)")]
+    #[error("the token is not of the issuer that is believed (`auth.jwt.issuer`)")]
     Issuer,
-    #[error("the token is for another audience (`callers.tokens.audiences`)")]
+    #[error("the token is for another audience (`auth.jwt.audiences`)")]
     Audience,
     #[error("the token has expired")]
     Expired,
@@ -171,7 +171,7 @@ impl Tokens {
     ///
     /// # Errors
     /// A description of the problem.
-    pub(crate) fn new(set: &[u8], settings: &TokenSettings) -> Result<Self, KeySetError> {
+    pub(crate) fn new(set: &[u8], settings: &JwtSettings) -> Result<Self, KeySetError> {
         static PROVIDER: Once = Once::new();
         PROVIDER.call_once(|| {
             // This fails if the application has chosen a provider before, which is as good.
@@ -202,7 +202,7 @@ impl Tokens {
     ///
     /// # Errors
     /// The reason why the token is refused.
-    pub(crate) fn check(&self, token: &str, now: Duration) -> Result<Arc<Client>, BadToken> {
+    pub(crate) fn check(&self, token: &str, now: Duration) -> Result<Arc<ClientIdentity>, BadToken> {
         let hash = blake3::hash(token.as_bytes());
         let known = self.seen.lock().get(&hash).cloned();
         if let Some((times, client)) = known {
@@ -254,7 +254,7 @@ impl Tokens {
         if length > MAX_NAMES {
             return Err(BadToken::TooLong);
         }
-        Ok((times, Arc::new(Client::new(None, Some(Token::new(iss, sub, scopes))))))
+        Ok((times, Arc::new(ClientIdentity::new(None, Some(Token::new(iss, sub, scopes))))))
     }
 }
 

@@ -27,8 +27,8 @@ use outpost_proto::{
         self as proto, AbortMoveRequest, AdoptRequest, AdoptStoreRequest, ApplyRequest, AuditRequest, AuditResponse,
         ChangeDeliveriesRequest, ChangeDeliveriesResponse, Changed, CordonRequest, DeliveriesRequest,
         DeliveriesResponse, DeliveryFilter, DescribeRequest, DescribeResponse, DrainRequest, EntitiesRequest,
-        EntitiesResponse, EventsRequest, ExplainRequest, ExplainResponse, ForgetRequest, HistoryRequest,
-        HistoryResponse, MoveRequest, PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse,
+        EntitiesResponse, EventsRequest, ExplainRequest, ExplainResponse, HistoryRequest, HistoryResponse, MoveRequest,
+        PinRequest, PlanRequest, PlanResponse, PutEntitiesRequest, PutEntitiesResponse, RemoveNodeRequest,
         RollbackRequest, RunJobRequest, ScaleRequest, SetVotersRequest, SplitRequest, SplitResponse, TopRequest,
         TopResponse, TrafficRequest, TrafficResponse, TreeRequest, TreeResponse, UnpinRequest, WatchRequest,
         admin_server::{Admin, AdminServer},
@@ -220,8 +220,8 @@ impl Operators {
             if request.check_index.is_some() {
                 return Err(MoveError::IndexOfShards);
             }
-            let to = self.target(state, module, node, request.lose_state)?;
-            let moves = shards::gather(state, module, &to, &request.why)?;
+            let to = self.target(state, module, node, request.discard_state)?;
+            let moves = shards::gather(state, module, &to, &request.reason)?;
             return Ok(if moves.is_empty() { MoveStep::Stay } else { MoveStep::Propose(Command::Batch(moves).into()) });
         }
         let assignment = state.assignments.get(module).ok_or(MoveError::NotPlaced)?;
@@ -246,9 +246,9 @@ impl Operators {
         if !assignment.is_settled() {
             return Err(MoveError::NotServing(owner.node.clone()));
         }
-        let to = self.target(state, module, node, request.lose_state)?;
+        let to = self.target(state, module, node, request.discard_state)?;
         let change = AssignmentChange::BeginMove { to, cause: MoveCause::Operator };
-        let why = request.why.clone();
+        let why = request.reason.clone();
         let command = Command::Assignment { module: module.clone(), expect: assignment.version, change, why };
         Ok(MoveStep::Propose(command.into()))
     }
@@ -310,7 +310,7 @@ impl Operators {
         let mut since =
             state.events.iter().filter(|event| event.index > move_id && event.module.as_ref() == Some(module));
         let end = since
-            .find(|event| !event.is_notice() && !["move-prepared", "move-unwanted"].contains(&event.kind.as_str()));
+            .find(|event| !event.is_notice() && !["move-prepared", "move-aborting"].contains(&event.kind.as_str()));
         let problem = match end {
             Some(event) if event.kind == "move-aborted" => return Ok(()),
             Some(event) => AbortError::TooLate { event: event.text.clone() },
@@ -372,7 +372,7 @@ fn told(command: &Command) -> (&'static str, String) {
         Command::Adopt { module, from } => ("adopt", format!("{module} from cluster {from}")),
         Command::AdoptStore { id } => ("adopt", format!("store {id}")),
         Command::Job { module, name, .. } => ("run", format!("job {name} of {module}")),
-        Command::Forget(node) => ("forget", node.to_string()),
+        Command::Forget(node) => ("remove-node", node.to_string()),
         Command::SetVoters { count: 0 } => ("voters", "as many as the cluster chooses".to_owned()),
         Command::SetVoters { count } => ("voters", format!("{count} nodes vote")),
         // Operators can't give these commands.
@@ -438,7 +438,7 @@ impl Admin for Operators {
         let members = Arc::clone(&self.view.members.borrow());
         let is_sharded = state.programs().any(|program| program.get(&module).is_some_and(|it| it.sharding.is_some()));
         if is_sharded && !state.shards.is_split(&name) {
-            explained.rules.push(format!("registered as sharded, and whole until `outpost split {module}`"));
+            explained.rules.push(format!("registered as sharded, and whole until `outpost module split {module}`"));
         }
         let leadership = self.view.log.leadership().borrow().clone();
         let cluster = render::cluster(&self.view, &state, &members, &leadership);
@@ -544,7 +544,7 @@ impl Admin for Operators {
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let ApplyRequest { document, check_index, by, why } = request.into_inner();
+        let ApplyRequest { document, check_index, author: by, reason: why } = request.into_inner();
         self.change(check_index, &asker, by, why, |_, _| parse(document)).await
     }
 
@@ -555,7 +555,7 @@ impl Admin for Operators {
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let RollbackRequest { version, check_index, by, why } = request.into_inner();
+        let RollbackRequest { version, check_index, author: by, reason: why } = request.into_inner();
         let why = if why.is_empty() { format!("back to version {version}") } else { why };
         self.change(check_index, &asker, by, why, |state, _| {
             let spec = match version {
@@ -574,7 +574,7 @@ impl Admin for Operators {
 
     async fn scale(&self, request: Request<ScaleRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let ScaleRequest { module, replicas, check_index, by, why } = request.into_inner();
+        let ScaleRequest { module, replicas, check_index, author: by, reason: why } = request.into_inner();
         let count = match replicas {
             0 => Count::Every,
             replicas => Count::Exactly(u16::try_from(replicas).unwrap_or(u16::MAX)),
@@ -595,7 +595,7 @@ impl Admin for Operators {
 
     async fn pin(&self, request: Request<PinRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let PinRequest { module, node, reason, ttl_seconds, check_index, by } = request.into_inner();
+        let PinRequest { module, node, reason, ttl_seconds, check_index, author: by } = request.into_inner();
         if reason.trim().is_empty() {
             return Err(AdminError::NoReason.into());
         }
@@ -612,7 +612,7 @@ impl Admin for Operators {
 
     async fn unpin(&self, request: Request<UnpinRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let UnpinRequest { module, check_index, by, why } = request.into_inner();
+        let UnpinRequest { module, check_index, author: by, reason: why } = request.into_inner();
         let why = if why.is_empty() { format!("unpin {module}") } else { why };
         self.change(check_index, &asker, by, why, |state, mut spec| {
             let module = self.module_for(&asker, state, &module)?;
@@ -630,7 +630,7 @@ impl Admin for Operators {
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
         let request = request.into_inner();
-        let MoveRequest { module, node, check_index, by, .. } = request.clone();
+        let MoveRequest { module, node, check_index, author: by, .. } = request.clone();
         let state = self.state();
         let (module, declared) = self.shard(&state, &module)?;
         asker.may_change(&module)?;
@@ -659,7 +659,7 @@ impl Admin for Operators {
 
     async fn abort_move(&self, request: Request<AbortMoveRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let AbortMoveRequest { module, mut move_id, by, why } = request.into_inner();
+        let AbortMoveRequest { module, mut move_id, author: by, reason: why } = request.into_inner();
         let mut states = self.view.log.state();
         let mut asked = false;
         let mut elsewhere = true;
@@ -720,7 +720,7 @@ impl Admin for Operators {
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let DrainRequest { node, by, why, lose_state } = request.into_inner();
+        let DrainRequest { node, author: by, reason: why, discard_state: lose_state } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
@@ -741,7 +741,7 @@ impl Admin for Operators {
 
     async fn cordon(&self, request: Request<CordonRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let CordonRequest { node, cordoned, by } = request.into_inner();
+        let CordonRequest { node, cordoned, author: by } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
         let known = &state.nodes[&node];
@@ -751,9 +751,9 @@ impl Admin for Operators {
         self.carry_out(&asker, by, Command::Cordon { node, cordoned }).await
     }
 
-    async fn forget(&self, request: Request<ForgetRequest>) -> Result<Response<Changed>, Status> {
+    async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let ForgetRequest { node, by } = request.into_inner();
+        let RemoveNodeRequest { node, author: by } = request.into_inner();
         let state = self.state();
         let node = self.node(&state, &node)?;
         let heard = self.view.heard(&state);
@@ -768,7 +768,7 @@ impl Admin for Operators {
 
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let AdoptRequest { module, from, by } = request.into_inner();
+        let AdoptRequest { module, from, author: by } = request.into_inner();
         let state = self.state();
         let module = self.module_for(&asker, &state, &module)?;
         if !Claim::is_owner(&from) {
@@ -783,7 +783,7 @@ impl Admin for Operators {
 
     async fn adopt_store(&self, request: Request<AdoptStoreRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let AdoptStoreRequest { id, by } = request.into_inner();
+        let AdoptStoreRequest { id, author: by } = request.into_inner();
         let state = self.state();
         if state.store.as_ref().is_some_and(|store| store.id == id) {
             return Ok(self.unchanged(&state));
@@ -811,14 +811,14 @@ impl Admin for Operators {
             }
         }
         text += &format!(" in {module}");
-        let text = with_reason(text, &request.why);
-        self.announce(&asker, request.by.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
+        let text = with_reason(text, &request.reason);
+        self.announce(&asker, request.author.clone(), Notice { module, kind: kind.to_owned(), text }).await?;
         Ok(Response::new(reports::change_deliveries(&self.facts, &self.view, &request).await))
     }
 
     async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker(&request)?;
-        let RunJobRequest { module, name, by } = request.into_inner();
+        let RunJobRequest { module, name, author: by } = request.into_inner();
         let module = self.module_for(&asker, &self.state(), &module)?;
         self.carry_out(&asker, by, Command::Job { module, name, change: JobChange::Request }).await
     }
@@ -833,7 +833,7 @@ impl Admin for Operators {
 
     async fn set_voters(&self, request: Request<SetVotersRequest>) -> Result<Response<Changed>, Status> {
         let asker = asker_for_all(&request)?;
-        let SetVotersRequest { count, by } = request.into_inner();
+        let SetVotersRequest { count, author: by } = request.into_inner();
         if !matches!(count, 0 | 1 | 3 | 5) {
             return Err(AdminError::BadVoters(count).into());
         }

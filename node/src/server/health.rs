@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{
     Facts,
-    plain_http::{self, Answer},
+    plain_http::{self, PlainResponse},
 };
 use crate::machine::TcpListener;
 
@@ -47,8 +47,8 @@ impl Phase {
         match self {
             Self::Joining => Some("the node has not joined its cluster yet\n"),
             Self::Starting => Some("the node's modules are starting\n"),
-            Self::AwaitsVoters => Some("the cluster is choosing its voters: see `outpost voters`\n"),
-            Self::Failing => Some("a module keeps failing on this node: see `outpost tree`\n"),
+            Self::AwaitsVoters => Some("the cluster is choosing its voters: see `outpost cluster voters`\n"),
+            Self::Failing => Some("a module keeps failing on this node: see `outpost module tree`\n"),
             Self::Serving => None,
             Self::Stranded { .. } => Some("the placement log of its cluster is lost: see `outpost status`\n"),
             Self::Stopping => Some("shutting down\n"),
@@ -59,13 +59,13 @@ impl Phase {
 /// Answers probes until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, phase: watch::Receiver<Phase>, facts: Arc<Facts>) {
     plain_http::serve(listener, "health.listen", REQUEST_TIMEOUT, move |asked: Parts| {
-        ready(answer(&asked.method, asked.uri.path(), *phase.borrow(), doubt(&facts)))
+        ready(respond(&asked.method, asked.uri.path(), *phase.borrow(), readiness_problem(&facts)))
     })
     .await;
 }
 
 /// Returns why a rollout must not go on to the next node. Errors are left out, since anyone can read the response.
-fn doubt(facts: &Facts) -> Option<String> {
+fn readiness_problem(facts: &Facts) -> Option<String> {
     if facts.reads_state.get().is_some() {
         return facts.unready.lock().as_ref().map(|unready| match &unready.module {
             Some(module) => format!("module `{module}` has not started on this node: see `outpost status`\n"),
@@ -79,20 +79,20 @@ fn doubt(facts: &Facts) -> Option<String> {
     })
 }
 
-fn answer(method: &Method, path: &str, phase: Phase, doubt: Option<String>) -> Answer {
+fn respond(method: &Method, path: &str, phase: Phase, readiness_problem: Option<String>) -> PlainResponse {
     match (method, path) {
         (&Method::GET | &Method::HEAD, "/livez") => match phase {
             Phase::Stranded { restart_helps: true } => {
-                Answer::text(StatusCode::SERVICE_UNAVAILABLE, phase.unready().unwrap_or_default())
+                PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, phase.unready().unwrap_or_default())
             }
-            _ => Answer::text(StatusCode::OK, "ok\n"),
+            _ => PlainResponse::text(StatusCode::OK, "ok\n"),
         },
-        (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(doubt) {
-            None => Answer::text(StatusCode::OK, "ok\n"),
-            Some(why) => Answer::text(StatusCode::SERVICE_UNAVAILABLE, why),
+        (&Method::GET | &Method::HEAD, "/readyz") => match phase.unready().map(str::to_owned).or(readiness_problem) {
+            None => PlainResponse::text(StatusCode::OK, "ok\n"),
+            Some(why) => PlainResponse::text(StatusCode::SERVICE_UNAVAILABLE, why),
         },
-        (_, "/livez" | "/readyz") => Answer::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
-        _ => Answer::text(StatusCode::NOT_FOUND, "not found; use /livez or /readyz\n"),
+        (_, "/livez" | "/readyz") => PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
+        _ => PlainResponse::text(StatusCode::NOT_FOUND, "not found; use /livez or /readyz\n"),
     }
 }
 
@@ -104,19 +104,19 @@ mod tests {
     fn liveness_and_readiness_depend_on_the_phase() {
         for phase in [Phase::Joining, Phase::Starting, Phase::AwaitsVoters, Phase::Serving, Phase::Stopping] {
             let ready = if phase == Phase::Serving { 200 } else { 503 };
-            assert_eq!(answer(&Method::GET, "/livez", phase, None).status, 200, "{phase:?}");
-            assert_eq!(answer(&Method::GET, "/readyz", phase, None).status, ready, "{phase:?}");
+            assert_eq!(respond(&Method::GET, "/livez", phase, None).status, 200, "{phase:?}");
+            assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, ready, "{phase:?}");
         }
         for (restart_helps, alive) in [(true, 503), (false, 200)] {
             let phase = Phase::Stranded { restart_helps };
             assert_eq!(
-                answer(&Method::GET, "/livez", phase, None).status,
+                respond(&Method::GET, "/livez", phase, None).status,
                 alive,
                 "it is to be restarted only where that helps"
             );
-            assert_eq!(answer(&Method::GET, "/readyz", phase, None).status, 503);
+            assert_eq!(respond(&Method::GET, "/readyz", phase, None).status, 503);
         }
-        assert_eq!(answer(&Method::POST, "/livez", Phase::Serving, None).status, 405);
-        assert_eq!(answer(&Method::GET, "/", Phase::Serving, None).status, 404);
+        assert_eq!(respond(&Method::POST, "/livez", Phase::Serving, None).status, 405);
+        assert_eq!(respond(&Method::GET, "/", Phase::Serving, None).status, 404);
     }
 }

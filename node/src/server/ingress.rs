@@ -9,7 +9,7 @@
 mod calls;
 mod client_admission;
 mod connection;
-mod early_answer;
+mod early_response;
 mod forwarded;
 mod front;
 #[cfg(any(test, fuzzing))]
@@ -21,7 +21,7 @@ mod json;
 mod message_buffer;
 pub(crate) mod mux_server;
 mod origins;
-mod unread_answer;
+mod unread_response;
 pub(crate) mod web;
 
 use std::{

@@ -12,12 +12,12 @@
 //! **Invariant:** a label is a constant, a name from the program, or a node's name. It never comes from a caller,
 //! because callers could then fill the memory of the monitoring.
 
+mod broadcast;
 mod kinds;
 mod methods;
 mod page;
 mod store;
 mod supervision;
-mod topics;
 
 use std::{
     collections::BTreeMap,
@@ -43,10 +43,11 @@ use tokio::{sync::Mutex, time::Instant};
 use super::{
     admin::seen,
     ingress::{Intake, web::sockets::Sockets},
-    plain_http::{self, Answer},
+    plain_http::{self, PlainResponse},
     view::{Facts, View},
 };
 use crate::{
+    broadcast::hub::Hub,
     call::module::ModuleFacts,
     consensus::Role,
     host::shard::Usage,
@@ -59,7 +60,6 @@ use crate::{
     },
     security::{Acceptor, CallPolicy, Datagrams, FileFollower, GossipKeys, NodeTls, TrustSummary},
     store::node_store::NodeStore,
-    topics::hub::Hub,
 };
 use page::{Description, Page};
 
@@ -134,7 +134,7 @@ pub(crate) async fn serve(listener: TcpListener, telemetry: Arc<Telemetry>, own:
     let served = Arc::new((Sources { facts, registry, own }, Pages::default()));
     plain_http::serve(listener, "metrics.listen", REQUEST_TIMEOUT, move |asked| {
         let served = Arc::clone(&served);
-        async move { answer(&asked, &served.0, &served.1).await }
+        async move { respond(&asked, &served.0, &served.1).await }
     })
     .await;
 }
@@ -160,7 +160,7 @@ impl Sources {
     }
 }
 
-async fn answer(asked: &Parts, sources: &Sources, pages: &Pages) -> Answer {
+async fn respond(asked: &Parts, sources: &Sources, pages: &Pages) -> PlainResponse {
     match (&asked.method, asked.uri.path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => {
             let accepted = asked.headers.get(header::ACCEPT).map(HeaderValue::as_bytes).unwrap_or_default();
@@ -170,12 +170,14 @@ async fn answer(asked: &Parts, sources: &Sources, pages: &Pages) -> Answer {
                 pages.get(PLAIN, |page| sources.plain(page)).await
             };
             match page {
-                Ok((content_type, text)) => Answer { status: StatusCode::OK, content_type, text },
-                Err(fmt::Error) => Answer::text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics can't be written\n"),
+                Ok((content_type, text)) => PlainResponse { status: StatusCode::OK, content_type, text },
+                Err(fmt::Error) => {
+                    PlainResponse::text(StatusCode::INTERNAL_SERVER_ERROR, "the metrics can't be written\n")
+                }
             }
         }
-        (_, "/metrics") => Answer::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
-        _ => Answer::text(StatusCode::NOT_FOUND, "not found; use /metrics\n"),
+        (_, "/metrics") => PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "ask by GET\n"),
+        _ => PlainResponse::text(StatusCode::NOT_FOUND, "not found; use /metrics\n"),
     }
 }
 
@@ -291,7 +293,7 @@ impl Telemetry {
 
     fn policy(&self, page: &mut Page<'_>) -> fmt::Result {
         page.counter(
-            Description("policy_refused_calls", "Calls that were refused for who made them."),
+            Description("policy_rejected_calls", "Calls that were refused for who made them."),
             self.callers.counts().map(|(reason, refused, _)| ([("reason", reason)], refused)),
         )?;
         page.counter(
@@ -320,11 +322,11 @@ impl Telemetry {
         )?;
         let unusable = self.followed.iter().filter(|files| files.fault().is_some()).count();
         page.gauge(
-            Description("trust_files_unusable", "Files that have changed and can't be used: what was in force stays."),
+            Description("trust_invalid_files", "Files that have changed and can't be used: what was in force stays."),
             (!self.followed.is_empty()).then_some(([], unusable)),
         )?;
         let keys = shown.keys.iter().enumerate();
-        let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "seal" } else { "open" })]);
+        let keys = keys.map(|(at, id)| [("id", id.as_str()), ("use", if at == 0 { "encrypt" } else { "decrypt" })]);
         page.info(Description("gossip_key", "The keys of gossip; one of them seals, all of them open."), keys)?;
         let Some(GossipKeys { datagrams, .. }) = &self.seal else { return Ok(()) };
         let about = Description("gossip_sent_datagrams", "Datagrams of gossip that were sent.");
@@ -393,7 +395,7 @@ impl ClusterSources {
             count_by(
                 "phase",
                 ["starting", "copying", "draining", "sealed", "activating", "splitting"],
-                cluster.placed().filter_map(|module| module.movement.as_ref()).map(|moving| &*moving.phase),
+                cluster.placed().filter_map(|module| module.active_move.as_ref()).map(|moving| &*moving.phase),
             ),
         )?;
         page.durations(
@@ -446,7 +448,7 @@ fn hosted(page: &mut Page<'_>, hosting: &BTreeMap<ModuleName, InstanceReport>) -
     page.gauge_in(
         Unit::Bytes,
         Description(
-            "module_state_taken",
+            "module_state_received",
             "How much state an instance on this node has taken over, in the move that made it.",
         ),
         hosting.iter().filter(|(_, hosted)| hosted.bytes > 0).map(|(module, hosted)| (of(module), hosted.bytes)),
@@ -509,7 +511,7 @@ impl Collector for Telemetry {
         }
         let about = Description("ingress_sockets", "The open WebSockets and event streams of web modules.");
         page.gauge(about, [([], joined.sockets.count() as u64)])?;
-        topics::write(&mut page, &joined.topics)?;
+        broadcast::write(&mut page, &joined.topics)?;
         joined.links(&mut page)
     }
 }

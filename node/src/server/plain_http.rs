@@ -23,20 +23,20 @@ use crate::{
 };
 
 /// Time limit for the head of a request.
-const PATIENCE: Duration = Duration::from_secs(1);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most bytes of the head of a request.
 const MAX_HEAD: u32 = 8 << 10;
 /// Maximum number of open connections. A further one closes the oldest, so that no client can keep others out.
 const MAX_CONNECTIONS: usize = 64;
 
 /// An answer to a request.
-pub(crate) struct Answer {
+pub(crate) struct PlainResponse {
     pub(crate) status: StatusCode,
     pub(crate) content_type: &'static str,
     pub(crate) text: Bytes,
 }
 
-impl Answer {
+impl PlainResponse {
     pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", text: text.into() }
     }
@@ -51,10 +51,10 @@ impl Answer {
 
 /// Answers requests by their heads until the future is dropped. `setting` is the key that holds the address. `limit` is
 /// the time for a request and its answer together.
-pub(crate) async fn serve<F, A>(listener: TcpListener, setting: &'static str, limit: Duration, answer: F)
+pub(crate) async fn serve<F, A>(listener: TcpListener, setting: &'static str, limit: Duration, response: F)
 where
     F: Fn(Parts) -> A + Clone + Send + 'static,
-    A: Future<Output = Answer> + Send + 'static,
+    A: Future<Output = PlainResponse> + Send + 'static,
 {
     let mut open = JoinSet::new();
     let mut oldest: VecDeque<AbortHandle> = VecDeque::new();
@@ -72,7 +72,7 @@ where
                 continue;
             }
         };
-        let served = timeout(limit, serve_connection(stream, answer.clone()));
+        let served = timeout(limit, serve_connection(stream, response.clone()));
         oldest.retain(|connection| !connection.is_finished());
         while oldest.len() >= MAX_CONNECTIONS
             && let Some(connection) = oldest.pop_front()
@@ -83,19 +83,19 @@ where
     }
 }
 
-async fn serve_connection<F, A>(stream: TcpStream, answer: F)
+async fn serve_connection<F, A>(stream: TcpStream, handler: F)
 where
     F: Fn(Parts) -> A + Send + 'static,
-    A: Future<Output = Answer> + Send + 'static,
+    A: Future<Output = PlainResponse> + Send + 'static,
 {
     let asked = CancellationToken::new();
     let asks = asked.clone();
-    let answer = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |request: Request<Incoming>| {
         asks.cancel();
         let is_head = request.method() == Method::HEAD;
-        let answer = answer(request.into_parts().0).map(Answer::into_response);
+        let future = handler(request.into_parts().0).map(PlainResponse::into_response);
         // hyper would send the body of a HEAD over HTTP/2.
-        answer.map(move |response| {
+        future.map(move |response| {
             Ok::<_, Infallible>(if is_head { response.map(|_| Full::default()) } else { response })
         })
     });
@@ -103,12 +103,12 @@ where
     let mut http = auto::Builder::new(streams.clone());
     http.http1().keep_alive(false).max_buf_size(MAX_HEAD as usize);
     http.http2().max_concurrent_streams(1).max_header_list_size(MAX_HEAD);
-    let mut connection = ConnectionTask::new(http.serve_connection(TokioIo::new(stream), answer), streams);
+    let mut connection = ConnectionTask::new(http.serve_connection(TokioIo::new(stream), service), streams);
     tokio::select! {
         biased;
         _ = &mut connection => return,
         () = asked.cancelled() => {}
-        () = sleep(PATIENCE) => return,
+        () = sleep(HEADER_TIMEOUT) => return,
     }
     // A client of HTTP/2 would keep the connection, and its next probe would meet the end of the time limit.
     if let Some(connection) = connection.connection() {

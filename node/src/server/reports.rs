@@ -64,7 +64,7 @@ struct Reporter {
 
 impl Reporter {
     fn facts(&self, cluster: &str) -> Result<&Facts, CallError> {
-        if cluster == *self.cluster.borrow() { Ok(&self.facts) } else { Err(CallError::OtherCluster) }
+        if cluster == *self.cluster.borrow() { Ok(&self.facts) } else { Err(CallError::WrongCluster) }
     }
 }
 
@@ -117,10 +117,10 @@ enum ReportError {
 }
 
 /// Asks all other nodes at once, while `own` makes this node's answer. `ask` gets a client and the cluster's id. A node
-/// that does not answer within `patience` is listed with the reason.
+/// that does not answer within `time_limit` is listed with the reason.
 async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     view: &View,
-    patience: Duration,
+    time_limit: Duration,
     own: impl Future<Output = T>,
     ask: impl Fn(SupervisionClient<Channel>, String) -> F,
 ) -> BTreeMap<NodeId, Result<T, ReportError>> {
@@ -128,37 +128,37 @@ async fn ask_all<T, F: Future<Output = Result<Response<T>, Status>>>(
     let members = Arc::clone(&view.members.borrow());
     let mut asked = Vec::new();
     for (name, member) in members.iter().filter(|(name, _)| **name != view.me && state.incarnation(name).is_some()) {
-        let answer = if member.alive {
+        let response = if member.alive {
             Some(ask(SupervisionClient::new(view.log.channel(member.address, name)), state.cluster.clone()))
         } else {
             None
         };
         asked.push(async move {
-            let Some(answer) = answer else { return (name.clone(), Err(ReportError::Dead)) };
-            let answer = match timeout(patience, answer).await {
-                Ok(Ok(answer)) => Ok(answer.into_inner()),
+            let Some(response) = response else { return (name.clone(), Err(ReportError::Dead)) };
+            let response = match timeout(time_limit, response).await {
+                Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(ReportError::Failed(status)),
-                Err(_) => Err(ReportError::Timeout(patience)),
+                Err(_) => Err(ReportError::Timeout(time_limit)),
             };
-            (name.clone(), answer)
+            (name.clone(), response)
         });
     }
     let (others, own) = tokio::join!(join_all(asked), own);
     others.into_iter().chain([(view.me.clone(), Ok(own))]).collect()
 }
 
-fn problems<T>(answers: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<String> {
-    answers.iter().filter_map(|(node, answer)| Some(format!("{node}: {}", answer.as_ref().err()?))).collect()
+fn problems<T>(responses: &BTreeMap<NodeId, Result<T, ReportError>>) -> Vec<String> {
+    responses.iter().filter_map(|(node, response)| Some(format!("{node}: {}", response.as_ref().err()?))).collect()
 }
 
 pub(super) async fn tree(facts: &Facts, view: &View) -> TreeResponse {
-    let answers = ask_all(view, TIMEOUT, async { own_tree(facts) }, |mut node, cluster| async move {
+    let responses = ask_all(view, TIMEOUT, async { own_tree(facts) }, |mut node, cluster| async move {
         node.report(ReportRequest { cluster }).await
     })
     .await;
-    let nodes = answers.into_iter().map(|(name, answer)| SupervisedNode {
+    let nodes = responses.into_iter().map(|(name, response)| SupervisedNode {
         name: name.to_string(),
-        ..answer.unwrap_or_else(|error| SupervisedNode { error: error.to_string(), ..SupervisedNode::default() })
+        ..response.unwrap_or_else(|error| SupervisedNode { error: error.to_string(), ..SupervisedNode::default() })
     });
     TreeResponse { nodes: nodes.collect() }
 }
@@ -168,13 +168,14 @@ fn own_tree(facts: &Facts) -> SupervisedNode {
 }
 
 pub(super) async fn traffic(facts: &Facts, view: &View) -> TrafficResponse {
-    let answers = ask_all(view, TIMEOUT, async { own_traffic(facts) }, |node, cluster| async move {
+    let responses = ask_all(view, TIMEOUT, async { own_traffic(facts) }, |node, cluster| async move {
         node.max_decoding_message_size(usize::MAX).traffic(ReportRequest { cluster }).await
     })
     .await;
-    let problems = problems(&answers);
-    let nodes =
-        answers.into_iter().filter_map(|(name, answer)| Some(NodeTraffic { name: name.to_string(), ..answer.ok()? }));
+    let problems = problems(&responses);
+    let nodes = responses
+        .into_iter()
+        .filter_map(|(name, response)| Some(NodeTraffic { name: name.to_string(), ..response.ok()? }));
     TrafficResponse { nodes: nodes.collect(), problems }
 }
 
@@ -228,14 +229,14 @@ fn timed(module: &ModuleName, durations: &Durations) -> MethodTraffic {
 }
 
 pub(super) async fn top(facts: &Facts, view: &View, request: &TopRequest) -> TopResponse {
-    let answers = ask_all(view, TIMEOUT + window(request), own_top(facts, request), |mut node, cluster| async move {
+    let responses = ask_all(view, TIMEOUT + window(request), own_top(facts, request), |mut node, cluster| async move {
         node.top(NodeTopRequest { cluster, request: Some(request.clone()) }).await
     })
     .await;
-    let mut top = TopResponse { problems: problems(&answers), ..TopResponse::default() };
+    let mut top = TopResponse { problems: problems(&responses), ..TopResponse::default() };
     let mut calls = BTreeMap::new();
-    for (node, answer) in answers {
-        let TopResponse { shards, keys, .. } = answer.unwrap_or_default();
+    for (node, response) in responses {
+        let TopResponse { shards, keys, .. } = response.unwrap_or_default();
         top.shards.extend(shards.into_iter().map(|shard| BusyShard { node: node.to_string(), ..shard }));
         for it in keys {
             *calls.entry((it.key, it.shard)).or_default() += it.calls;
@@ -277,12 +278,12 @@ async fn own_top(facts: &Facts, request: &TopRequest) -> TopResponse {
 
 /// Returns the deliveries that the owners of a module's shards know.
 pub(super) async fn deliveries(facts: &Facts, view: &View, request: &DeliveriesRequest) -> DeliveriesResponse {
-    let answers = ask_all(view, TIMEOUT, async { own_deliveries(facts, request) }, |mut node, cluster| async move {
+    let responses = ask_all(view, TIMEOUT, async { own_deliveries(facts, request) }, |mut node, cluster| async move {
         node.deliveries(NodeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
     })
     .await;
-    let mut all = DeliveriesResponse { problems: problems(&answers), ..DeliveriesResponse::default() };
-    for listed in answers.into_values().flatten() {
+    let mut all = DeliveriesResponse { problems: problems(&responses), ..DeliveriesResponse::default() };
+    for listed in responses.into_values().flatten() {
         merge(&mut all, listed, request);
     }
     all
@@ -317,14 +318,15 @@ pub(super) async fn change_deliveries(
     view: &View,
     request: &ChangeDeliveriesRequest,
 ) -> ChangeDeliveriesResponse {
-    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_change(facts, request), |mut node, cluster| async move {
-        node.change_deliveries(NodeChangeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
-    })
-    .await;
-    let mut all = ChangeDeliveriesResponse { count: 0, problems: problems(&answers) };
-    for answer in answers.into_values().flatten() {
-        all.count += answer.count;
-        all.problems.extend(answer.problems);
+    let responses =
+        ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_change(facts, request), |mut node, cluster| async move {
+            node.change_deliveries(NodeChangeDeliveriesRequest { cluster, request: Some(request.clone()) }).await
+        })
+        .await;
+    let mut all = ChangeDeliveriesResponse { count: 0, problems: problems(&responses) };
+    for response in responses.into_values().flatten() {
+        all.count += response.count;
+        all.problems.extend(response.problems);
     }
     all
 }
@@ -368,19 +370,19 @@ async fn result_of(shard: &Shard, result: oneshot::Receiver<OrderResult>) -> Ord
 
 /// Sends entities to all nodes, each of which writes those that it owns. A node that owns none need not answer.
 pub(super) async fn put(facts: &Facts, view: &View, request: &PutEntitiesRequest) -> NodePutResponse {
-    let answers = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), |mut node, cluster| async move {
+    let responses = ask_all(view, TIMEOUT + ORDER_TIMEOUT, own_put(facts, request), |mut node, cluster| async move {
         node.put_entities(NodePutRequest { cluster, request: Some(request.clone()) }).await
     })
     .await;
-    let unanswered = problems(&answers);
+    let no_response = problems(&responses);
     let mut all = NodePutResponse::default();
-    for answer in answers.into_values().flatten() {
-        all.handled += answer.handled;
-        all.written += answer.written;
-        all.problems.extend(answer.problems);
-        all.refusals.extend(answer.refusals);
+    for response in responses.into_values().flatten() {
+        all.handled += response.handled;
+        all.written += response.written;
+        all.problems.extend(response.problems);
+        all.refusals.extend(response.refusals);
     }
-    all.problems.extend(unanswered);
+    all.problems.extend(no_response);
     all
 }
 

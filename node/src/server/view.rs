@@ -61,7 +61,7 @@ pub(crate) struct ModuleEntry {
     /// The subscribers of its events.
     pub(crate) subscribers: Vec<admin::Subscriber>,
     /// The module that delivers its events, if that is another one.
-    pub(crate) courier: Option<String>,
+    pub(crate) dispatcher: Option<String>,
     /// The rows of the module, if they are in this node's store.
     pub(crate) catalog: Option<Arc<dyn Catalog>>,
 }
@@ -212,7 +212,7 @@ impl Facts {
                 mount: module.mount.clone().unwrap_or_default(),
                 dependencies: module.calls.clone(),
                 subscribers: module.subscribers.clone(),
-                courier: module.courier.clone().unwrap_or_default(),
+                dispatcher: module.dispatcher.clone().unwrap_or_default(),
                 public_methods: module.supervisor.facts.public.paths(),
                 panics: module.supervisor.facts.observer.metrics.panics.load(Ordering::Relaxed),
             })

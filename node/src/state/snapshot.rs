@@ -374,10 +374,10 @@ pub enum SnapshotError {
     },
     /// The receiver of the state is gone.
     #[error("nobody takes the state any more")]
-    Gone,
+    ReceiverClosed,
     /// The state ends before the bytes that the module asked for.
     #[error("the state ends after {got} of {wanted} bytes that belong together")]
-    Short {
+    UnexpectedEof {
         /// The number of bytes that were left.
         got: usize,
         /// The number of bytes that the module asked for.
@@ -385,7 +385,7 @@ pub enum SnapshotError {
     },
     /// The state did not arrive whole.
     #[error("{0}")]
-    Broken(String),
+    Transfer(String),
 }
 
 /// The writer that a module writes its state to.
@@ -430,7 +430,7 @@ impl SnapshotWriter {
         self.flush().await?;
         while !data.is_empty() {
             let chunk = data.split_to(data.len().min(CHUNK));
-            self.to.send(chunk).await.map_err(|_| SnapshotError::Gone)?;
+            self.to.send(chunk).await.map_err(|_| SnapshotError::ReceiverClosed)?;
         }
         Ok(())
     }
@@ -441,7 +441,7 @@ impl SnapshotWriter {
             return Ok(());
         }
         let chunk = self.buffer.split().freeze();
-        self.to.send(chunk).await.map_err(|_| SnapshotError::Gone)
+        self.to.send(chunk).await.map_err(|_| SnapshotError::ReceiverClosed)
     }
 }
 
@@ -506,7 +506,7 @@ impl SnapshotReader {
                     taken.extend_from_slice(&more);
                     self.chunk = chunk;
                 }
-                None => return Err(SnapshotError::Short { got: taken.len(), wanted: count }),
+                None => return Err(SnapshotError::UnexpectedEof { got: taken.len(), wanted: count }),
             }
         }
         Ok(Some(taken.freeze()))
@@ -716,7 +716,7 @@ mod tests {
         assert_eq!(reader.take(2).await.unwrap().unwrap(), "fi");
         assert_eq!(reader.take(3).await.unwrap().unwrap(), "rst");
         assert_eq!(reader.take(large.len()).await.unwrap().unwrap(), large);
-        assert_eq!(reader.take(5).await, Err(SnapshotError::Short { got: 4, wanted: 5 }));
+        assert_eq!(reader.take(5).await, Err(SnapshotError::UnexpectedEof { got: 4, wanted: 5 }));
         assert_eq!(reader.take(1).await, Ok(None));
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct Position {
 
 /// The right of one instance to write its shard.
 #[derive(Debug)]
-pub(crate) struct Tenure {
+pub(crate) struct FencingToken {
     pub(crate) shard: ModuleName,
     /// The text that the shard's fence has while the right lasts.
     pub(crate) token: String,
@@ -49,7 +49,7 @@ pub(crate) type CallDigest = [u8; 16];
 
 /// The answer of a call that has changed an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct StoredResponse {
     pub(crate) call: CallDigest,
     /// The encoded response, unless it was not kept.
     pub(crate) response: Option<Vec<u8>>,
@@ -64,7 +64,7 @@ pub(crate) struct Change {
     pub(crate) reminder_count: i64,
     /// The time from which the owner must know the entity's reminders.
     pub(crate) due: Option<Timestamp>,
-    pub(crate) answer: Option<Answer>,
+    pub(crate) response: Option<StoredResponse>,
     /// The calls that the entity has sent.
     pub(crate) sent: Vec<Arc<Entry>>,
     /// The entry that has made the call. The change deletes it, and is left out if it has gone (INV-13).
@@ -75,9 +75,9 @@ impl Change {
     /// Returns about how many bytes the change takes.
     pub(crate) fn size(&self) -> usize {
         let row = self.row.as_ref().map_or(0, |row| row.state.len() + row.reminders.len());
-        let answer = self.answer.as_ref().and_then(|answer| answer.response.as_ref()).map_or(0, Vec::len);
+        let response = self.response.as_ref().and_then(|response| response.response.as_ref()).map_or(0, Vec::len);
         let sent: usize = self.sent.iter().map(|entry| entry.size()).sum();
-        self.key.as_bytes().len() + row + answer + sent
+        self.key.as_bytes().len() + row + response + sent
     }
 }
 
@@ -85,7 +85,7 @@ impl Change {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Write {
     /// `None` only asks for a batch.
-    pub(crate) tenure: Option<Arc<Tenure>>,
+    pub(crate) fencing_token: Option<Arc<FencingToken>>,
     /// `None` only checks the fence.
     pub(crate) change: Option<Arc<Change>>,
     pub(crate) reports: Option<Arc<[Report]>>,
@@ -100,7 +100,7 @@ pub(crate) struct Batch {
     pub(crate) least: Position,
     pub(crate) position: Position,
     pub(crate) now: Timestamp,
-    pub(crate) tenures: Vec<Arc<Tenure>>,
+    pub(crate) fencing_tokens: Vec<Arc<FencingToken>>,
     /// Each change, with the index of its tenure.
     pub(crate) changes: Vec<(usize, Arc<Change>)>,
     /// Reports, with the index of their tenure.
@@ -119,19 +119,19 @@ pub(crate) struct Committed {
 /// The place of a write in its batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seat {
-    pub(crate) tenure: usize,
+    pub(crate) fencing_token: usize,
     pub(crate) change: Option<usize>,
 }
 
 impl Batch {
     /// Adds a write that has this tenure.
-    pub(crate) fn add(&mut self, tenure: &Arc<Tenure>, Write { change, reports, .. }: &Write) -> Seat {
-        let known = self.tenures.iter().position(|known| Arc::ptr_eq(known, tenure));
-        let index = known.unwrap_or(self.tenures.len());
+    pub(crate) fn add(&mut self, fencing_token: &Arc<FencingToken>, Write { change, reports, .. }: &Write) -> Seat {
+        let known = self.fencing_tokens.iter().position(|known| Arc::ptr_eq(known, fencing_token));
+        let index = known.unwrap_or(self.fencing_tokens.len());
         if known.is_none() {
-            self.tenures.push(Arc::clone(tenure));
+            self.fencing_tokens.push(Arc::clone(fencing_token));
         }
-        let mut seat = Seat { tenure: index, change: None };
+        let mut seat = Seat { fencing_token: index, change: None };
         if let Some(change) = change {
             seat.change = Some(self.changes.len());
             self.changes.push((index, Arc::clone(change)));
@@ -176,12 +176,15 @@ mod tests {
 
     #[test]
     fn two_instances_of_one_shard_have_a_fence_each() {
-        let tenure = |token: &str| {
-            Arc::new(Tenure { shard: ModuleName::parse("cart").unwrap(), token: token.to_owned(), era: 0 })
+        let fencing_token = |token: &str| {
+            Arc::new(FencingToken { shard: ModuleName::parse("cart").unwrap(), token: token.to_owned(), era: 0 })
         };
-        let former = tenure("blue 4 n1@1");
-        let present = tenure("blue 5 n1@1");
+        let former = fencing_token("blue 4 n1@1");
+        let present = fencing_token("blue 5 n1@1");
         let mut batch = Batch::default();
-        assert_eq!([&former, &present, &former].map(|tenure| batch.add(tenure, &Write::default()).tenure), [0, 1, 0]);
+        assert_eq!(
+            [&former, &present, &former].map(|fencing_token| batch.add(fencing_token, &Write::default()).fencing_token),
+            [0, 1, 0]
+        );
     }
 }

@@ -35,18 +35,18 @@ impl CheckpointTable {
     }
 
     /// Returns the folder and the name of each checkpoint in a folder, or in all folders.
-    pub(crate) async fn list(&self, folder: Option<&str>, limit: usize) -> Result<Vec<(String, String)>, StoreError> {
+    pub(crate) async fn list(&self, dir: Option<&str>, limit: usize) -> Result<Vec<(String, String)>, StoreError> {
         const READ: &str =
             "SELECT folder, name FROM outpost_checkpoints WHERE folder >= $1 AND folder <= $2 AND part = 0 LIMIT $3";
         // The names of folders are ASCII.
-        let start = folder.unwrap_or("");
-        let end = folder.unwrap_or("~");
+        let start = dir.unwrap_or("");
+        let end = dir.unwrap_or("~");
         let rows = self.database().await?.query(READ, vec![start.into(), end.into(), (limit as i64).into()]).await?;
         Ok(rows.into_iter().map(|mut row| (row.text(), row.text())).collect())
     }
 
     /// Returns a checkpoint, and the time of its write.
-    pub(crate) async fn read(&self, folder: &str, name: &str) -> Result<(Bytes, Timestamp), StoreError> {
+    pub(crate) async fn read(&self, dir: &str, name: &str) -> Result<(Bytes, Timestamp), StoreError> {
         const READ: &str =
             "SELECT parts, written_ms, bytes FROM outpost_checkpoints WHERE folder = $1 AND name = $2 AND part = $3";
         let database = self.database().await?;
@@ -54,7 +54,7 @@ impl CheckpointTable {
         let mut written_at = Timestamp::MIN;
         for part in 0.. {
             // The digest of the checkpoint shows a missing part.
-            let Some(mut row) = database.query(READ, vec![folder.into(), name.into(), part.into()]).await?.pop() else {
+            let Some(mut row) = database.query(READ, vec![dir.into(), name.into(), part.into()]).await?.pop() else {
                 break;
             };
             let parts = row.number();
@@ -69,7 +69,7 @@ impl CheckpointTable {
 
     pub(crate) async fn write(
         &self,
-        folder: &str,
+        dir: &str,
         name: &str,
         chunks: Vec<Bytes>,
         now: Timestamp,
@@ -82,18 +82,18 @@ impl CheckpointTable {
         // Part 0 goes last, since it makes the checkpoint visible.
         for part in (1..parts).chain([0]) {
             let bytes = if part == 0 { std::mem::take(&mut first) } else { take_part(&mut chunks) };
-            let values = vec![folder.into(), name.into(), part.into(), parts.into(), now.into(), Value::Bytes(bytes)];
+            let values = vec![dir.into(), name.into(), part.into(), parts.into(), now.into(), Value::Bytes(bytes)];
             database.update(WRITE, values).await?;
         }
         Ok(())
     }
 
     /// Deletes a checkpoint, and all parts with earlier names. A write that was cut off has left those.
-    pub(crate) async fn delete(&self, folder: &str, name: &str) -> Result<(), StoreError> {
+    pub(crate) async fn delete(&self, dir: &str, name: &str) -> Result<(), StoreError> {
         const DELETE: &str = "DELETE FROM outpost_checkpoints WHERE (folder, name, part) IN (SELECT folder, name, part \
                               FROM outpost_checkpoints WHERE folder = $1 AND name <= $2 ORDER BY name DESC, part LIMIT 16)";
         let database = self.database().await?;
-        while database.update(DELETE, vec![folder.into(), name.into()]).await? == 16 {}
+        while database.update(DELETE, vec![dir.into(), name.into()]).await? == 16 {}
         Ok(())
     }
 }

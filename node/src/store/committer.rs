@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    batch::{Batch, Committed, Mark, Position, Seat, Tenure, Write},
+    batch::{Batch, Committed, FencingToken, Mark, Position, Seat, Write},
     condition::Condition,
     database::Database,
     engine::{StoreError, Value},
@@ -54,8 +54,8 @@ impl Committer {
     }
 
     /// Checks that an instance has raised its fence in the store as it is now.
-    pub(super) fn check(&self, tenure: &Tenure) -> Result<(), StoreError> {
-        if tenure.era != self.condition.borrow().era {
+    pub(super) fn check(&self, fencing_token: &FencingToken) -> Result<(), StoreError> {
+        if fencing_token.era != self.condition.borrow().era {
             return Err(StoreError::Refused("it was restored or replaced".to_owned()));
         }
         Ok(())
@@ -87,17 +87,17 @@ impl Committer {
             self.distrust();
             return Err(StoreError::Away("it lacks the node's last batch".to_owned()));
         };
-        self.database.figures.commits.count(began.elapsed());
-        self.database.figures.count_batch(changes);
+        self.database.stats.commits.count(began.elapsed());
+        self.database.stats.count_batch(changes);
         self.numbers.lock().confirmed = Some(Mark { position, ..confirmed });
         Ok(seats.into_iter().map(|seat| is_applied(seat?, &committed)).collect())
     }
 
     /// Adds a write to a batch. Returns `None` for a write that only asks for a batch.
     fn add_to_batch(&self, batch: &mut Batch, write: &Write) -> Result<Option<Seat>, StoreError> {
-        let Some(tenure) = &write.tenure else { return Ok(None) };
-        self.check(tenure)?;
-        Ok(Some(batch.add(tenure, write)))
+        let Some(fencing_token) = &write.fencing_token else { return Ok(None) };
+        self.check(fencing_token)?;
+        Ok(Some(batch.add(fencing_token, write)))
     }
 
     /// Notes that the store is not as the node has left it. The next attempt finds out what it is.
@@ -148,7 +148,7 @@ impl Committer {
 /// Returns whether a committed batch has applied the write in `seat`.
 fn is_applied(seat: Option<Seat>, committed: &Committed) -> Result<bool, StoreError> {
     match seat {
-        Some(seat) if !committed.held[seat.tenure] => Err(StoreError::Fenced),
+        Some(seat) if !committed.held[seat.fencing_token] => Err(StoreError::Fenced),
         Some(Seat { change: Some(change), .. }) => Ok(!committed.repeats.contains(&change)),
         _ => Ok(true),
     }

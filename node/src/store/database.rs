@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 use super::{
     dialect::Dialect,
     engine::{Columns, Engine, StoreError, Value},
-    figures::StoreFigures,
     location::Location,
     migrations::{self, FORMAT},
+    stats::StoreStats,
 };
 
 /// The faults that a test puts between a node and its store.
@@ -32,7 +32,7 @@ pub(crate) struct Database {
     /// The time limit of each request.
     pub(super) timeout: Duration,
     faults: Arc<Mutex<StoreFaults>>,
-    pub(crate) figures: StoreFigures,
+    pub(crate) stats: StoreStats,
 }
 
 impl Database {
@@ -41,7 +41,7 @@ impl Database {
         timeout: Duration,
         faults: Arc<Mutex<StoreFaults>>,
     ) -> Self {
-        Self { engine, place, timeout, faults, figures: StoreFigures::default() }
+        Self { engine, place, timeout, faults, stats: StoreStats::default() }
     }
 
     pub(crate) fn dialect(&self) -> Dialect {
@@ -66,7 +66,7 @@ impl Database {
             timeout(self.timeout, disturbed).await.unwrap_or_else(|_| Err(StoreError::timed_out(self.timeout)))
         };
         if let Err(error) = &result {
-            self.figures.count_error(error);
+            self.stats.count_error(error);
         }
         result
     }

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use outpost_proto::{id::Timestamp, shard::Key};
 
 use super::{
-    batch::{Answer, Batch, CallDigest, Committed, Position, Row, Tenure},
+    batch::{Batch, CallDigest, Committed, FencingToken, Position, Row, StoredResponse},
     dialect::Dialect,
 };
 
@@ -100,7 +100,7 @@ impl Columns {
 /// A question for an entity, or for the answer of one of its calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Lookup {
-    pub(crate) tenure: Arc<Tenure>,
+    pub(crate) fencing_token: Arc<FencingToken>,
     pub(crate) key: Key,
     pub(crate) call: Option<CallDigest>,
 }
@@ -109,7 +109,7 @@ pub(crate) struct Lookup {
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) row: Option<Row>,
-    pub(crate) answer: Option<Answer>,
+    pub(crate) response: Option<StoredResponse>,
 }
 
 /// The results of some lookups, all of one moment.

@@ -1,4 +1,4 @@
-//! Deletes the answers that are older than `store.keep_answers`.
+//! Deletes the answers that are older than `store.dedupe_ttl`.
 //!
 //! An answer that goes too early lets its call run twice. So a node deletes only those of its own cluster, and does not
 //! follow a clock that jumps ahead.

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    batch::{Mark, Position, Tenure, Write},
+    batch::{FencingToken, Mark, Position, Write},
     committer::Committer,
     condition::Condition,
     database::Database,
@@ -36,7 +36,7 @@ pub(crate) struct NodeStore {
     pub(super) raises: Queue<String, ()>,
     committer: OnceCell<Committer>,
     data_dir: Option<PathBuf>,
-    keep_answers: Duration,
+    dedupe_ttl: Duration,
 }
 
 impl NodeStore {
@@ -49,7 +49,7 @@ impl NodeStore {
             database,
             committer: OnceCell::new(),
             data_dir: settings.node.data_dir.clone(),
-            keep_answers: settings.store.keep_answers.get(),
+            dedupe_ttl: settings.store.dedupe_ttl.get(),
         }
     }
 
@@ -76,7 +76,7 @@ impl NodeStore {
         match (id, recorded) {
             (Some(id), Some(recorded)) if id == recorded => Ok(*era),
             (Some(id), Some(recorded)) => Err(StoreError::Refused(format!(
-                "this node reaches store {id} at {place}, and the cluster's data is in store {recorded}; see `outpost why`"
+                "this node reaches store {id} at {place}, and the cluster's data is in store {recorded}; see `outpost module describe`"
             ))),
             _ => Err(StoreError::Away(format!(
                 "this node has not reached its store at {place}: {}",
@@ -106,7 +106,7 @@ impl NodeStore {
             self.raises.serve(|raises| self.raise(raises)),
             self.probe_for_ever(committer),
             self.report_for_ever(),
-            expiry::run(&self.database, cluster, self.keep_answers, &clock),
+            expiry::run(&self.database, cluster, self.dedupe_ttl, &clock),
         );
     }
 
@@ -139,7 +139,7 @@ impl NodeStore {
         let began = Instant::now();
         let loading = self.database.engine.load(committer.writer.clone(), lookups.clone());
         let loaded = self.database.bounded(loading).await?;
-        self.database.figures.loads.count(began.elapsed());
+        self.database.stats.loads.count(began.elapsed());
         if confirmed.is_none_or(|confirmed| loaded.position < confirmed.position) {
             // A batch finds out whether the store has gone back, or whether the read came from a standby.
             self.commits.ask(Write::default(), 0).await?;
@@ -147,7 +147,7 @@ impl NodeStore {
         }
         let mut results = Vec::with_capacity(lookups.len());
         for (lookup, found) in lookups.iter().zip(loaded.found) {
-            results.push(committer.check(&lookup.tenure).and(Ok(found)));
+            results.push(committer.check(&lookup.fencing_token).and(Ok(found)));
         }
         Ok(results)
     }
@@ -160,8 +160,8 @@ impl NodeStore {
                 let _ = self.commits.ask(Write::default(), 0).await;
             }
             let era = self.condition.borrow().era;
-            let tenure = Arc::new(Tenure { shard: ModuleName::node(), token: String::new(), era });
-            let probe = Lookup { tenure, key: Key::new(""), call: None };
+            let fencing_token = Arc::new(FencingToken { shard: ModuleName::node(), token: String::new(), era });
+            let probe = Lookup { fencing_token, key: Key::new(""), call: None };
             if matches!(self.loads.ask(probe, 0).await, Err(StoreError::Refused(_))) {
                 // The tables may be gone.
                 committer.distrust();

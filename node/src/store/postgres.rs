@@ -13,7 +13,7 @@ use outpost_proto::shard::AsKey as _;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::{
-    batch::{Answer, Batch, Committed, Position, Row},
+    batch::{Batch, Committed, Position, Row, StoredResponse},
     dialect::Dialect,
     engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value},
 };
@@ -125,7 +125,7 @@ async fn load(
     writer: &str,
     lookups: &[Lookup],
 ) -> Result<Loaded, tokio_postgres::Error> {
-    let modules: Vec<&str> = lookups.iter().map(|it| it.tenure.shard.module()).collect();
+    let modules: Vec<&str> = lookups.iter().map(|it| it.fencing_token.shard.module()).collect();
     let hashes: Vec<i64> = lookups.iter().map(|it| it.key.key_hash().into()).collect();
     let keys: Vec<&[u8]> = lookups.iter().map(|it| it.key.as_bytes()).collect();
     let calls: Vec<Option<&[u8]>> = lookups.iter().map(|it| Some(&it.call.as_ref()?[..])).collect();
@@ -147,9 +147,9 @@ async fn load(
             let state: String = row.try_get("state")?;
             found.row = Some(Row { version, state: state.into_bytes(), reminders: row.try_get("reminders")? });
         }
-        let has_answer = row.try_get::<_, Option<i64>>("at_ms")?.is_some();
-        if has_answer && let Some(call) = lookup.call {
-            found.answer = Some(Answer { call, response: row.try_get("response")? });
+        let has_response = row.try_get::<_, Option<i64>>("at_ms")?.is_some();
+        if has_response && let Some(call) = lookup.call {
+            found.response = Some(StoredResponse { call, response: row.try_get("response")? });
         }
         loaded.found.push(found);
     }

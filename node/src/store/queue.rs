@@ -36,7 +36,7 @@ pub(super) struct Queue<Q, A> {
     became_due: Notify,
     outage: Mutex<Option<Outage>>,
     /// The length of an outage from which a request has only one attempt, and the longest wait for a lock.
-    patience: Duration,
+    lock_timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct Job<Q, A> {
     bytes: usize,
     /// Whether an attempt has ended without an answer.
     is_in_doubt: bool,
-    answer: oneshot::Sender<Result<A, StoreError>>,
+    response: oneshot::Sender<Result<A, StoreError>>,
 }
 
 /// A time in which no attempt has got an answer.
@@ -56,13 +56,13 @@ struct Outage {
 }
 
 impl<Q: Clone, A> Queue<Q, A> {
-    pub(super) fn new(patience: Duration) -> Self {
+    pub(super) fn new(lock_timeout: Duration) -> Self {
         Self {
             waiting: Mutex::default(),
             is_due: AtomicBool::new(false),
             became_due: Notify::new(),
             outage: Mutex::default(),
-            patience,
+            lock_timeout,
         }
     }
 
@@ -77,25 +77,27 @@ impl<Q: Clone, A> Queue<Q, A> {
         loop {
             match self.ask_once(linger, request.clone(), bytes).await {
                 // The request waits outside the queue, so the others pass it.
-                Err(StoreError::Locked(_)) if began.elapsed() < self.patience => sleep(pause(began.elapsed())).await,
+                Err(StoreError::Locked(_)) if began.elapsed() < self.lock_timeout => {
+                    sleep(pause(began.elapsed())).await
+                }
                 result => return result,
             }
         }
     }
 
     async fn ask_once(&self, linger: Duration, request: Q, bytes: usize) -> Result<A, StoreError> {
-        let (answer, mut answered) = oneshot::channel();
-        self.waiting.lock().push_back(Job { request, bytes, is_in_doubt: false, answer });
-        let early = if linger.is_zero() { None } else { timeout(linger, &mut answered).await.ok() };
-        let answer = match early {
-            Some(answer) => answer,
+        let (response, mut responded) = oneshot::channel();
+        self.waiting.lock().push_back(Job { request, bytes, is_in_doubt: false, response });
+        let early = if linger.is_zero() { None } else { timeout(linger, &mut responded).await.ok() };
+        let response = match early {
+            Some(response) => response,
             None => {
                 self.is_due.store(true, SeqCst);
                 self.became_due.notify_one();
-                answered.await
+                responded.await
             }
         };
-        answer.unwrap_or_else(|_| Err(StoreError::Away("the node stops".to_owned())))
+        response.unwrap_or_else(|_| Err(StoreError::Away("the node stops".to_owned())))
     }
 
     /// Returns the last error, if no attempt has got an answer for this long.
@@ -113,7 +115,7 @@ impl<Q: Clone, A> Queue<Q, A> {
                 Some(part) => part,
                 None => self.next_group().await,
             };
-            group.retain(|job| !job.answer.is_closed());
+            group.retain(|job| !job.response.is_closed());
             if group.is_empty() {
                 continue;
             }
@@ -130,7 +132,7 @@ impl<Q: Clone, A> Queue<Q, A> {
                     for job in &mut group {
                         job.is_in_doubt = true;
                     }
-                    if length < self.patience {
+                    if length < self.lock_timeout {
                         parts.push(group);
                         sleep(pause(length)).await;
                     } else {
@@ -187,7 +189,7 @@ impl<Q, A> Job<Q, A> {
             result => result,
         };
         // The caller may have gone.
-        let _ = self.answer.send(result);
+        let _ = self.response.send(result);
     }
 }
 
@@ -208,14 +210,14 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Serves a queue while `work` runs. Each attempt takes a millisecond. Returns the groups that were sent.
     async fn sent(
         fate: impl Fn(&[u8], usize) -> Option<StoreError>,
         work: impl AsyncFnOnce(&Queue<u8, u8>),
     ) -> Vec<Vec<u8>> {
-        let queue = Queue::new(PATIENCE);
+        let queue = Queue::new(TEST_TIMEOUT);
         let groups = Mutex::new(Vec::new());
         let attempt = |group: Vec<u8>| {
             let error = fate(&group, groups.lock().len());
@@ -249,11 +251,11 @@ mod tests {
             |_, _| None,
             async |queue| {
                 let later = async {
-                    sleep(PATIENCE / 2).await;
+                    sleep(TEST_TIMEOUT / 2).await;
                     queue.ask(2, 0).await
                 };
-                assert_eq!(tokio::join!(queue.ask_within(PATIENCE, 1, 0), later), (Ok(1), Ok(2)));
-                assert_eq!(queue.ask_within(PATIENCE, 3, 0).await, Ok(3));
+                assert_eq!(tokio::join!(queue.ask_within(TEST_TIMEOUT, 1, 0), later), (Ok(1), Ok(2)));
+                assert_eq!(queue.ask_within(TEST_TIMEOUT, 3, 0).await, Ok(3));
             },
         );
         assert_eq!(groups.await, [&[1, 2][..], &[3]]);
@@ -275,10 +277,10 @@ mod tests {
             |_, _| Some(away.clone()),
             async |queue| {
                 let began = Instant::now();
-                let (given_up, failed) = tokio::join!(timeout(PATIENCE / 2, queue.ask(1, 0)), queue.ask(2, 0));
+                let (given_up, failed) = tokio::join!(timeout(TEST_TIMEOUT / 2, queue.ask(1, 0)), queue.ask(2, 0));
                 assert!(given_up.is_err());
                 assert_eq!(failed, Err(away.clone()));
-                assert!(began.elapsed() >= PATIENCE);
+                assert!(began.elapsed() >= TEST_TIMEOUT);
                 assert_eq!(queue.ask(3, 0).await, Err(away.clone()));
             },
         );

@@ -14,7 +14,7 @@ use arc_swap::ArcSwapOption;
 use outpost_proto::{id::ModuleName, shard::Key};
 
 use super::{
-    batch::{Answer, CallDigest, Change, Row, Tenure, Write},
+    batch::{CallDigest, Change, FencingToken, Row, StoredResponse, Write},
     engine::{Found, Lookup, StoreError},
     entry::Report,
     node_store::NodeStore,
@@ -28,16 +28,22 @@ pub(crate) struct ShardStore {
     pub(crate) node: Arc<NodeStore>,
     shard: ModuleName,
     /// `None` until the instance has raised its fence.
-    tenure: ArcSwapOption<Tenure>,
+    fencing_token: ArcSwapOption<FencingToken>,
     /// The number of saves that have had no sure end.
-    doubts: AtomicU64,
+    unconfirmed_saves: AtomicU64,
     /// How many of those a later batch has settled.
     settled: AtomicU64,
 }
 
 impl ShardStore {
     pub(crate) fn new(node: Arc<NodeStore>, shard: ModuleName) -> Self {
-        Self { node, shard, tenure: ArcSwapOption::empty(), doubts: AtomicU64::new(0), settled: AtomicU64::new(0) }
+        Self {
+            node,
+            shard,
+            fencing_token: ArcSwapOption::empty(),
+            unconfirmed_saves: AtomicU64::new(0),
+            settled: AtomicU64::new(0),
+        }
     }
 
     /// Shuts the shard's earlier owners out. `statements` put `token` into the fence. `recorded` is the id of the cluster's
@@ -48,17 +54,18 @@ impl ShardStore {
         statements: String,
         token: String,
     ) -> Result<(), StoreError> {
-        let tenure = Arc::new(Tenure { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
+        let fencing_token =
+            Arc::new(FencingToken { shard: self.shard.clone(), token, era: self.node.era_of(recorded)? });
         self.node.raises.ask(statements, 0).await?;
         // The batch checks the token. It also has a number, so the node notices if the store loses the raise.
-        self.node.commits.ask(Write { tenure: Some(Arc::clone(&tenure)), ..Write::default() }, 0).await?;
-        self.tenure.store(Some(tenure));
+        self.node.commits.ask(Write { fencing_token: Some(Arc::clone(&fencing_token)), ..Write::default() }, 0).await?;
+        self.fencing_token.store(Some(fencing_token));
         Ok(())
     }
 
     /// Returns the era in which the fence was raised.
     pub(crate) fn era(&self) -> Option<u64> {
-        self.tenure.load().as_ref().map(|tenure| tenure.era)
+        self.fencing_token.load().as_ref().map(|fencing_token| fencing_token.era)
     }
 
     /// Returns the token that the shard's fence has now.
@@ -73,8 +80,8 @@ impl ShardStore {
     }
 
     /// Returns the answer of a call, if the call has changed the entity. Cancel safe.
-    pub(crate) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<Answer>, StoreError> {
-        Ok(self.look_up(key, Some(call)).await?.answer)
+    pub(crate) async fn recall(&self, key: &Key, call: CallDigest) -> Result<Option<StoredResponse>, StoreError> {
+        Ok(self.look_up(key, Some(call)).await?.response)
     }
 
     /// Commits a change. Returns `false` if the entry that has made its call has gone, so that the store has left it out.
@@ -93,44 +100,44 @@ impl ShardStore {
 
     /// Waits until each earlier write has arrived, or never will. Cancel safe.
     pub(crate) async fn settle(&self) -> Result<(), StoreError> {
-        let doubts = self.doubts.load(SeqCst);
-        if doubts > self.settled.load(SeqCst) {
+        let unconfirmed_saves = self.unconfirmed_saves.load(SeqCst);
+        if unconfirmed_saves > self.settled.load(SeqCst) {
             self.node.commits.ask(Write::default(), 0).await?;
-            self.settled.fetch_max(doubts, SeqCst);
+            self.settled.fetch_max(unconfirmed_saves, SeqCst);
         }
         Ok(())
     }
 
     async fn write(&self, linger: Duration, write: Write, bytes: usize) -> Result<bool, StoreError> {
-        let write = Write { tenure: Some(self.tenure()?), ..write };
-        let mut doubt = Doubt(Some(&self.doubts));
+        let write = Write { fencing_token: Some(self.fencing_token()?), ..write };
+        let mut unconfirmed = UnconfirmedSave(Some(&self.unconfirmed_saves));
         let saved = self.node.commits.ask_within(linger, write, bytes).await;
         if !matches!(saved, Err(StoreError::Away(_))) {
-            doubt.0 = None;
+            unconfirmed.0 = None;
         }
         saved
     }
 
     async fn look_up(&self, key: &Key, call: Option<CallDigest>) -> Result<Found, StoreError> {
-        let tenure = self.tenure()?;
+        let fencing_token = self.fencing_token()?;
         self.settle().await?;
-        self.node.loads.ask(Lookup { tenure, key: key.clone(), call }, 0).await
+        self.node.loads.ask(Lookup { fencing_token, key: key.clone(), call }, 0).await
     }
 
-    fn tenure(&self) -> Result<Arc<Tenure>, StoreError> {
-        self.tenure.load_full().ok_or_else(|| {
+    fn fencing_token(&self) -> Result<Arc<FencingToken>, StoreError> {
+        self.fencing_token.load_full().ok_or_else(|| {
             StoreError::Refused("the instance does not serve yet; wait for `Context::on_activate`".to_owned())
         })
     }
 }
 
 /// Counts a save without a sure end when it is dropped.
-struct Doubt<'a>(Option<&'a AtomicU64>);
+struct UnconfirmedSave<'a>(Option<&'a AtomicU64>);
 
-impl Drop for Doubt<'_> {
+impl Drop for UnconfirmedSave<'_> {
     fn drop(&mut self) {
-        if let Some(doubts) = self.0 {
-            doubts.fetch_add(1, SeqCst);
+        if let Some(unconfirmed_saves) = self.0 {
+            unconfirmed_saves.fetch_add(1, SeqCst);
         }
     }
 }

@@ -103,8 +103,8 @@ impl Distant {
         if strikes() {
             return Err(broken());
         }
-        let answer = request.await;
-        if strikes() { Err(broken()) } else { answer }
+        let response = request.await;
+        if strikes() { Err(broken()) } else { response }
     }
 }
 

@@ -19,7 +19,7 @@ use rusqlite::{
 use tokio::sync::Mutex;
 
 use super::{
-    batch::{Answer, Batch, Change, Committed, Position, Row},
+    batch::{Batch, Change, Committed, Position, Row, StoredResponse},
     dialect::Dialect,
     engine::{Columns, Engine, Found, Loaded, Lookup, StoreError, Value, sql_time},
     entry::{Entry, EntryId, Report},
@@ -280,19 +280,20 @@ fn commit(sql: &Connection, batch: &Batch) -> rusqlite::Result<Option<Committed>
     const COUNT: &str = "UPDATE outpost_writers SET generation = ?4, batch = ?5 \
                          WHERE writer = ?1 AND (generation, batch) >= (?2, ?3) AND (generation, batch) < (?4, ?5)";
     const FENCE: &str = "SELECT 1 FROM outpost_fence WHERE shard = ?1 AND owner || ' ' || epoch || ' ' || holder = ?2";
-    let Batch { writer, least, position, now, tenures, changes, reports } = batch;
+    let Batch { writer, least, position, now, fencing_tokens, changes, reports } = batch;
     let positions = params![writer, least.generation, least.batch, position.generation, position.batch];
     if sql.prepare_cached(COUNT)?.execute(positions)? == 0 {
         return Ok(None);
     }
     let mut fence = sql.prepare_cached(FENCE)?;
-    let held = tenures.iter().map(|tenure| fence.exists([tenure.shard.as_str(), &tenure.token]));
+    let held =
+        fencing_tokens.iter().map(|fencing_token| fence.exists([fencing_token.shard.as_str(), &fencing_token.token]));
     let held: Vec<bool> = held.collect::<Result<_, _>>()?;
     let mut repeats = Vec::new();
     for (index, (place, change)) in changes.iter().enumerate().filter(|(_, (place, _))| held[*place]) {
         match &change.taken {
             Some(id) if !delete_entry(sql, id)? => repeats.push(index),
-            _ => write(sql, tenures[*place].shard.module(), change, *now)?,
+            _ => write(sql, fencing_tokens[*place].shard.module(), change, *now)?,
         }
     }
     for report in reports.iter().filter(|(place, _)| held[*place]).flat_map(|(_, reports)| &**reports) {
@@ -324,9 +325,9 @@ fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rus
                          ON CONFLICT DO UPDATE SET version = ?4, state = excluded.state, changed_ms = ?6, reminders = ?7, \
                          reminder_count = ?8, due_ms = ?9";
     const DELETE: &str = "DELETE FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
-    const ANSWER: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+    const RESPONSE: &str = "INSERT INTO outpost_answers VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     const SEND: &str = "INSERT INTO outpost_outbox VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, x'', 0, ?10, ?11) ON CONFLICT DO NOTHING";
-    let Change { key, row, reminder_count, due, answer, sent, .. } = change;
+    let Change { key, row, reminder_count, due, response: stored, sent, .. } = change;
     let now = sql_time(now);
     let hash = key.key_hash();
     let key = key.as_bytes();
@@ -337,8 +338,8 @@ fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rus
         }
         None => sql.prepare_cached(DELETE)?.execute(params![module, hash, key])?,
     };
-    if let Some(Answer { call, response }) = answer {
-        sql.prepare_cached(ANSWER)?.execute(params![module, key, call, now, response])?;
+    if let Some(StoredResponse { call, response }) = stored {
+        sql.prepare_cached(RESPONSE)?.execute(params![module, key, call, now, response])?;
     }
     for Entry { id, sent_at, request, trace, .. } in sent.iter().map(Arc::as_ref) {
         let values = params![
@@ -359,17 +360,17 @@ fn write(sql: &Connection, module: &str, change: &Change, now: Timestamp) -> rus
     Ok(())
 }
 
-fn look_up(sql: &Connection, Lookup { tenure, key, call }: &Lookup) -> rusqlite::Result<Found> {
+fn look_up(sql: &Connection, Lookup { fencing_token, key, call }: &Lookup) -> rusqlite::Result<Found> {
     const ENTITY: &str =
         "SELECT version, state, reminders FROM outpost_entities WHERE module = ?1 AND hash = ?2 AND key = ?3";
-    const ANSWER: &str = "SELECT response FROM outpost_answers WHERE module = ?1 AND key = ?2 AND call = ?3";
-    let module = tenure.shard.module();
+    const RESPONSE: &str = "SELECT response FROM outpost_answers WHERE module = ?1 AND key = ?2 AND call = ?3";
+    let module = fencing_token.shard.module();
     let Some(call) = *call else {
         let row = sql.prepare_cached(ENTITY)?.query_one(params![module, key.key_hash(), key.as_bytes()], columns);
         let row =
             row.optional()?.map(|mut row| Row { version: row.number(), state: row.bytes(), reminders: row.bytes() });
-        return Ok(Found { row, answer: None });
+        return Ok(Found { row, response: None });
     };
-    let response = sql.prepare_cached(ANSWER)?.query_one(params![module, key.as_bytes(), call], |row| row.get(0));
-    Ok(Found { row: None, answer: response.optional()?.map(|response| Answer { call, response }) })
+    let response = sql.prepare_cached(RESPONSE)?.query_one(params![module, key.as_bytes(), call], |row| row.get(0));
+    Ok(Found { row: None, response: response.optional()?.map(|response| StoredResponse { call, response }) })
 }

@@ -72,7 +72,7 @@ fn change(state: &str) -> Change {
         row: row(state),
         reminder_count: 0,
         due: None,
-        answer: None,
+        response: None,
         sent: Vec::new(),
         taken: None,
     }

@@ -31,8 +31,8 @@ pub(crate) enum Incident {
     ModuleStuck,
     ModuleHostsLost,
     EntityBusy,
-    ProblemBegan,
-    ProblemEnded,
+    ProblemStarted,
+    ProblemResolved,
     StateLost,
 }
 
@@ -50,8 +50,8 @@ impl Incident {
             Self::ModuleStuck => "module-stuck",
             Self::ModuleHostsLost => "module-hosts-lost",
             Self::EntityBusy => "entity-busy",
-            Self::ProblemBegan => "problem-began",
-            Self::ProblemEnded => "problem-ended",
+            Self::ProblemStarted => "problem-started",
+            Self::ProblemResolved => "problem-resolved",
             Self::StateLost => outpost_placement::Notice::STATE_LOST,
         }
     }
@@ -213,7 +213,7 @@ impl History {
             is_job: task.times.is_job,
         });
         let stalls = self.stalls.iter().map(|(by, stalled)| admin::Stall {
-            by: by.clone(),
+            source: by.clone(),
             count: stalled.count,
             longest_ms: stalled.longest.as_millis() as u64,
             total_ms: stalled.total.as_millis() as u64,

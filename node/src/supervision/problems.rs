@@ -56,7 +56,7 @@ impl Problem {
         match self {
             Self::Unreadable => "unreadable-state",
             Self::Fence => "fence",
-            Self::StoreAway => "store-away",
+            Self::StoreAway => "store-unreachable",
             Self::Store => "store",
             Self::Checkpoint => "checkpoint",
             Self::DamagedEntity => "damaged-entity",

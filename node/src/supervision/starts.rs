@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// A factory that runs for longer than this is overdue, unless it is known to be slow. A stopping node has half of
 /// `node.stop_timeout` for its moves, and must still have time to try another target.
-const MIN_PATIENCE: Duration = Duration::from_secs(3);
-const MAX_PATIENCE: Duration = Duration::from_secs(3600);
+const MIN_START_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_START_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Starts {
@@ -22,8 +22,8 @@ pub(crate) struct Starts {
 impl Starts {
     /// Returns the time after which a run is overdue. It doubles with each overdue run, so a factory that is only slow
     /// eventually gets the time that it needs.
-    pub(crate) fn patience(&self) -> Duration {
-        (self.longest * 2).clamp(MIN_PATIENCE, MAX_PATIENCE)
+    pub(crate) fn start_timeout(&self) -> Duration {
+        (self.longest * 2).clamp(MIN_START_TIMEOUT, MAX_START_TIMEOUT)
     }
 
     pub(super) fn succeeded(&mut self, took: Duration) {
@@ -46,11 +46,11 @@ mod tests {
     fn patience_doubles_once_for_runs_that_are_overdue_together() {
         let mut starts = Starts::default();
         for _shard in 0..8 {
-            starts.failed(MIN_PATIENCE, "overdue".to_owned());
+            starts.failed(MIN_START_TIMEOUT, "overdue".to_owned());
         }
-        assert_eq!(starts.patience(), MIN_PATIENCE * 2);
+        assert_eq!(starts.start_timeout(), MIN_START_TIMEOUT * 2);
         starts.succeeded(Duration::from_secs(5));
-        assert_eq!(starts.patience(), Duration::from_secs(10));
+        assert_eq!(starts.start_timeout(), Duration::from_secs(10));
         assert_eq!(starts.failure, None);
     }
 }

@@ -184,8 +184,8 @@ impl Supervisor {
         let usual = self.facts.queue_limits;
         let limits = QueueLimits {
             wait: budget.queue_timeout.unwrap_or(QUEUE_TIMEOUT),
-            most: budget.queue.map_or(usual.most, saturating_usize),
-            most_bytes: budget.queue_bytes.map_or(usual.most_bytes, saturating_usize),
+            max: budget.queue.map_or(usual.max, saturating_usize),
+            max_bytes: budget.queue_bytes.map_or(usual.max_bytes, saturating_usize),
         };
         let pool = of_pool.and(budget.concurrency).map(saturating_usize).map(|concurrency| {
             let same = before.pool.filter(|pool| (pool.concurrency, pool.limits) == (concurrency, limits));
@@ -305,7 +305,7 @@ impl Supervisor {
         }
         self.present.store(record.problems.mask(), Ordering::Relaxed);
         let line = format!("{}: {}", problem.kind(), record.problems.line(problem).unwrap_or_default());
-        if self.note_in(&mut record, now, Incident::ProblemBegan, problem.kind(), &line) {
+        if self.note_in(&mut record, now, Incident::ProblemStarted, problem.kind(), &line) {
             tracing::error!(module = %shard, problem = problem.kind(), "{text}");
         }
     }
@@ -323,7 +323,7 @@ impl Supervisor {
         for problem in end(&mut record.problems, now) {
             self.present.store(record.problems.mask(), Ordering::Relaxed);
             let text = format!("{}: the problem has ended on this node", problem.kind());
-            if self.note_in(&mut record, now, Incident::ProblemEnded, problem.kind(), &text) {
+            if self.note_in(&mut record, now, Incident::ProblemResolved, problem.kind(), &text) {
                 tracing::info!(module = %self.module(), "{text}");
             }
         }
@@ -407,10 +407,10 @@ impl Supervisor {
         self.record().0.starts.failed(Duration::ZERO, clip(error));
     }
 
-    /// Records that the factory is still running after `patience`. Returns the reason, for people.
-    pub(crate) fn factory_is_overdue(&self, patience: Duration) -> String {
-        let reason = format!("its factory has not returned within {patience:.0?}");
-        self.record().0.starts.failed(patience, reason.clone());
+    /// Records that the factory is still running after `start_timeout`. Returns the reason, for people.
+    pub(crate) fn factory_is_overdue(&self, start_timeout: Duration) -> String {
+        let reason = format!("its factory has not returned within {start_timeout:.0?}");
+        self.record().0.starts.failed(start_timeout, reason.clone());
         reason
     }
 
@@ -491,7 +491,8 @@ impl Supervisor {
         if self.class != StateClass::Fixed && eject_after.is_some_and(|limit| record.stalled.1 >= limit) {
             let standing = record.of(self.module());
             standing.escalation.avoid(now);
-            "the module has held the shared threads there (supervision.eject)".clone_into(&mut standing.avoided_for);
+            "the module has held the shared threads there (supervision.evict_on_stall)"
+                .clone_into(&mut standing.avoided_for);
         }
         drop(record);
         if stall.reported.is_zero() {
@@ -579,7 +580,7 @@ impl Supervisor {
             checkpoint_age_ms: checkpointed_at.map(|at| (now - at).as_millis() as u64),
             name: self.module().to_string(),
             state: state.to_owned(),
-            failures_in_a_row: record
+            consecutive_failures: record
                 .standings
                 .values()
                 .map(|it| it.escalation.failures(now, limit))
@@ -591,7 +592,7 @@ impl Supervisor {
             store_us: self.facts.observer.metrics.store_us.load(Ordering::Relaxed),
             queued: terms.limiter.map_or(0, |limiter| limiter.waiting() as u64)
                 + terms.pool.map_or(0, |pool| pool.waiting() as u64),
-            refused: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
+            rejected: self.facts.observer.metrics.over_budget.load(Ordering::Relaxed),
             shed: self.facts.observer.metrics.shed.load(Ordering::Relaxed),
             backlogs: admin::Backlog::merged(backlogs),
             problems: record.problems.report(self.class.is_some()),

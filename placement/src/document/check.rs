@@ -108,7 +108,7 @@ impl Check<'_> {
         {
             self.unknown_module(section, name);
         }
-        for (rule, others) in [("with", &rules.with), ("apart", &rules.apart)] {
+        for (rule, others) in [("affinity", &rules.with), ("anti_affinity", &rules.apart)] {
             let path = format!("{section}.{rule}");
             for other in others.iter().flatten() {
                 if Some(other) == module {
@@ -116,7 +116,7 @@ impl Check<'_> {
                 } else if !self.facts.declared.contains_key(other) {
                     self.unknown_module(&path, other);
                 } else if self.facts.shards.is_split(other.as_str())
-                    && (rule == "with" || module.is_some_and(|module| self.facts.shards.is_split(module.as_str())))
+                    && (rule == "affinity" || module.is_some_and(|module| self.facts.shards.is_split(module.as_str())))
                 {
                     self.fault(
                         &path,
@@ -253,8 +253,9 @@ impl Check<'_> {
             self.fault(&format!("module.{module}.pin"), problem);
         }
         for other in rules.with.intersection(&rules.apart) {
-            let (rule, origin) = if from.apart == Origin::Module { ("apart", from.apart) } else { ("with", from.with) };
-            let problem = format!("`with` and `apart` both name `{other}`; delete it in one of the two");
+            let (rule, origin) =
+                if from.apart == Origin::Module { ("anti_affinity", from.apart) } else { ("affinity", from.with) };
+            let problem = format!("`affinity` and `anti_affinity` both name `{other}`; delete it in one of the two");
             self.fault_of(module, rule, origin, problem);
         }
         if let Some(pin) = &rules.pin {
@@ -285,7 +286,7 @@ impl Check<'_> {
         for other in &rules.with {
             if let Some(others) = pin_of(other).filter(|others| others.node != pin.node) {
                 let problem = format!(
-                    "it must share its node with {other}, which is pinned to {}; pin both to one node, or change `with`",
+                    "it must share its node with {other}, which is pinned to {}; pin both to one node, or change `affinity`",
                     others.node
                 );
                 self.fault(&path, problem);
@@ -376,7 +377,7 @@ impl Check<'_> {
                     "each of its {own} hosts must have {other} as well, which has {theirs}; ask for more of {other}, or \
                      for fewer hosts"
                 );
-                self.fault_of(module, "with", rules.origins.with, problem);
+                self.fault_of(module, "affinity", rules.origins.with, problem);
                 continue;
             }
             let (mine, _) = self.against(module, rules);
@@ -389,7 +390,7 @@ impl Check<'_> {
                     names(&mine),
                     names(&theirs)
                 );
-                self.fault_of(module, "with", rules.origins.with, problem);
+                self.fault_of(module, "affinity", rules.origins.with, problem);
             }
         }
     }

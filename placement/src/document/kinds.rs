@@ -28,9 +28,9 @@ pub(super) fn faults(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec
         (
             asks_external && has_state && !rules.lose_state,
             "kind",
-            "the module's state can't follow it out; add `lose_state = true`",
+            "the module's state can't follow it out; add `discard_state = true`",
         ),
-        (!asks_external && rules.lose_state, "lose_state", "it is only for `kind = \"external\"`; delete it"),
+        (!asks_external && rules.lose_state, "discard_state", "it is only for `kind = \"external\"`; delete it"),
         (
             declared.kind == Kind::External && !asks_external && (rules.kind.is_some() || rules.address.is_some()),
             "kind",
@@ -51,7 +51,7 @@ pub(super) fn faults(rules: &Rules, declared: Option<&ModuleDeclaration>) -> Vec
         (
             !asks_pool && !asks_external && !rules.pool.is_empty(),
             "kind",
-            "`min`, `max` and `idle` are for `kind = \"pool\"`",
+            "`min`, `max` and `idle_timeout` are for `kind = \"pool\"`",
         ),
         (
             rules.pool.max.is_some_and(|max| max < rules.pool.min().max(1)),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outpost_proto::id::{BadTimestamp, ModuleName, NodeId, Timestamp};
+use outpost_proto::id::{ModuleName, NodeId, ParseTimestampError, Timestamp};
 
 use super::{
     Document, Fault, MAX_MODULES, alike, clip,
@@ -22,8 +22,8 @@ const RULES: [&str; 19] = [
     "replicas",
     "require",
     "spread",
-    "with",
-    "apart",
+    "affinity",
+    "anti_affinity",
     "pin",
     "concurrency",
     "queue",
@@ -33,10 +33,10 @@ const RULES: [&str; 19] = [
     "restart",
     "stopped_tasks",
     "address",
-    "lose_state",
+    "discard_state",
     "min",
     "max",
-    "idle",
+    "idle_timeout",
 ];
 /// The largest length of a label or a reason, in bytes.
 const MAX_TEXT: usize = 1024;
@@ -161,8 +161,8 @@ impl Reader<'_> {
                 "replicas" => rules.replicas = self.replicas(item, &path),
                 "require" => rules.require = self.require(item, &path),
                 "spread" => rules.spread = self.text(item, &path).map(str::to_owned),
-                "with" => rules.with = self.names(item, &path),
-                "apart" => rules.apart = self.names(item, &path),
+                "affinity" => rules.with = self.names(item, &path),
+                "anti_affinity" => rules.apart = self.names(item, &path),
                 "pin" => rules.pin = self.pin(item, &path),
                 "concurrency" => rules.budget.concurrency = self.number(item, &path),
                 "queue" => rules.budget.queue = self.number(item, &path),
@@ -172,13 +172,13 @@ impl Reader<'_> {
                 "restart" => rules.budget.restart = self.restart(item, &path),
                 "stopped_tasks" => rules.budget.stopped_tasks = self.tasks(item, &path),
                 "address" => rules.address = self.text(item, &path).map(str::to_owned),
-                "lose_state" => match item.value {
+                "discard_state" => match item.value {
                     Value::Truth(truth) => rules.lose_state = truth,
                     _ => self.fault(item.line, &path, format!("{} where true or false belongs", item.value.what())),
                 },
                 "min" => rules.pool.min = self.hosts(item, &path),
                 "max" => rules.pool.max = self.hosts(item, &path),
-                "idle" => rules.pool.idle = self.duration(item, &path),
+                "idle_timeout" => rules.pool.idle = self.duration(item, &path),
                 _ => self.unknown(item.line, &path, key, &RULES),
             }
         }
@@ -201,7 +201,9 @@ impl Reader<'_> {
             kind => kind,
         };
         let problem = match (kind, alike(kind, ["exclusive", "replicated", "external", "pool"])) {
-            ("sharded", _) => "a placement can be rolled back, and a split can't; use `outpost split`".to_owned(),
+            ("sharded", _) => {
+                "a placement can be rolled back, and a split can't; use `outpost module split`".to_owned()
+            }
             (_, Some(meant)) => format!("unknown kind `{}`; did you mean \"{meant}\"?", clip(kind)),
             _ => format!("unknown kind `{}`; use \"exclusive\", \"replicated\", \"external\" or \"pool\"", clip(kind)),
         };
@@ -342,6 +344,8 @@ impl Reader<'_> {
 
     fn time(&mut self, item: &Item, path: &str) -> Option<Timestamp> {
         let text = self.text(item, path)?;
-        text.parse().map_err(|bad: BadTimestamp| self.fault(item.line, path, format!("`{}` is {bad}", clip(text)))).ok()
+        text.parse()
+            .map_err(|bad: ParseTimestampError| self.fault(item.line, path, format!("`{}` is {bad}", clip(text))))
+            .ok()
     }
 }

@@ -61,15 +61,15 @@ fn values(rules: &Rules) -> Vec<(&'static str, String)> {
     let values = [
         ("kind", rules.kind.map(|kind| quoted(&kind.to_string()))),
         ("address", rules.address.as_deref().map(quoted)),
-        ("lose_state", rules.lose_state.then(|| "true".to_owned())),
+        ("discard_state", rules.lose_state.then(|| "true".to_owned())),
         ("min", rules.pool.min.map(|min| min.to_string())),
         ("max", rules.pool.max.map(|max| max.to_string())),
-        ("idle", rules.pool.idle.map(|idle| quoted(&humantime::format_duration(idle).to_string()))),
+        ("idle_timeout", rules.pool.idle.map(|idle| quoted(&humantime::format_duration(idle).to_string()))),
         ("replicas", rules.replicas.map(count)),
         ("require", rules.require.as_ref().map(labels)),
         ("spread", rules.spread.as_deref().map(quoted)),
-        ("with", rules.with.as_ref().map(list)),
-        ("apart", rules.apart.as_ref().map(list)),
+        ("affinity", rules.with.as_ref().map(list)),
+        ("anti_affinity", rules.apart.as_ref().map(list)),
         ("pin", rules.pin.as_ref().map(pin)),
     ];
     values.into_iter().filter_map(|(rule, value)| Some((rule, value?))).chain(rules.budget.values()).collect()

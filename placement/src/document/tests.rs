@@ -32,8 +32,8 @@ replicas = 2
 [module.checkout]
 kind = "exclusive"
 require = { zone = "a" }
-with = ["cart"]
-apart = ["payment"]
+affinity = ["cart"]
+anti_affinity = ["payment"]
 pin = { node = "node-2", reason = "local GPU", expires = "2026-12-01T00:00:00Z" }
 [module.cart]
 replicas = "every"
@@ -44,7 +44,7 @@ const EVERYTHING_AS_JSON: &str = r#"{
   "default": { "kind": "replicated", "replicas": 2 },
   "module": {
     "checkout": {
-      "kind": "exclusive", "require": { "zone": "a" }, "with": ["cart"], "apart": [ "payment" ],
+      "kind": "exclusive", "require": { "zone": "a" }, "affinity": ["cart"], "anti_affinity": [ "payment" ],
       "pin": { "node": "node-2", "reason": "local GPU", "expires": "2026-12-01T00:00:00Z" }
     },
     "cart": { "replicas": "every", "spread": "zone" }
@@ -102,8 +102,8 @@ kind = "exclusive"
 replicas = 0
 replica = 3
 require = { zone = 1 }
-with = "cart"
-apart = ["Payment"]
+affinity = "cart"
+anti_affinity = ["Payment"]
 spread = ""
 [module.stock]
 kind = "replcated"
@@ -113,7 +113,7 @@ pin = { nod = "a", expires = "tomorrow" }
     assert_eq!(
         faults_of(text, Format::Toml),
         [
-            "placement.toml:3: default.kind: a placement can be rolled back, and a split can't; use `outpost split`",
+            "placement.toml:3: default.kind: a placement can be rolled back, and a split can't; use `outpost module split`",
             "placement.toml:4: default.pin: a default can't bind modules to a node; pin each by its name",
             "placement.toml:5: modul: unknown key; did you mean `module`?",
             "placement.toml:6: module.Cart: `Cart` can't name a module: use 1 to 63 lower-case letters, digits and \
@@ -122,8 +122,8 @@ pin = { nod = "a", expires = "tomorrow" }
              each node",
             "placement.toml:10: module.pricing.replica: unknown key; did you mean `replicas`?",
             "placement.toml:11: module.pricing.require.zone: a number where text belongs; write it in quotes",
-            "placement.toml:12: module.pricing.with: text where a list of modules belongs; write [\"cart\"]",
-            "placement.toml:13: module.pricing.apart: `Payment` can't name a module: use 1 to 63 lower-case letters, \
+            "placement.toml:12: module.pricing.affinity: text where a list of modules belongs; write [\"cart\"]",
+            "placement.toml:13: module.pricing.anti_affinity: `Payment` can't name a module: use 1 to 63 lower-case letters, \
              digits and dashes, beginning with a letter and not ending with a dash",
             "placement.toml:14: module.pricing.spread: an empty text; write something, or delete it",
             "placement.toml:16: module.stock.kind: unknown kind `replcated`; did you mean \"replicated\"?",
@@ -243,8 +243,8 @@ spread = "zone"
 [module.checkout]
 kind = "exclusive"
 require = { zone = "a" }
-with = ["cart"]
-apart = ["payment"]
+affinity = ["cart"]
+anti_affinity = ["payment"]
 pin = { node = "node-2", reason = "local GPU", expires = "2026-12-01T00:00:00Z" }
 "#;
     assert_eq!(render(&everything()), text);
@@ -254,8 +254,8 @@ pin = { node = "node-2", reason = "local GPU", expires = "2026-12-01T00:00:00Z" 
 #[test]
 fn spec_diff_lists_changes_rule_by_rule() {
     let old =
-        read("[default]\nspread = \"zone\"\n[module.cart]\nkind = \"exclusive\"\n[module.stock]\nwith = [\"cart\"]");
-    let new = read("[module.cart]\nkind = \"replicated\"\nreplicas = 3\n[module.stock]\nwith = [\"cart\"]");
+        read("[default]\nspread = \"zone\"\n[module.cart]\nkind = \"exclusive\"\n[module.stock]\naffinity = [\"cart\"]");
+    let new = read("[module.cart]\nkind = \"replicated\"\nreplicas = 3\n[module.stock]\naffinity = [\"cart\"]");
     assert_eq!(
         diff(&old.spec, &new.spec),
         ["- default.spread = zone", "~ module.cart.kind: exclusive -> replicated", "+ module.cart.replicas = 3",]
@@ -327,7 +327,7 @@ impl Cluster {
             applied_by_all: 0,
             shards: &Default::default(),
             loads: BTreeMap::new(),
-            limits: Limits { max_rebalancing: 1, max_moves: 32 },
+            limits: Limits { max_rebalance_moves: 1, max_concurrent_moves: 32 },
         };
         told(&check(document, &facts))
     }
@@ -340,10 +340,10 @@ impl Cluster {
 
 #[test]
 fn unreadable_rules_do_not_hide_other_faults() {
-    let text = "[module.cart]\nkind = \"exclusiv\"\nreplicas = 2\n[module.stock]\n[module.payment]\nwith = [\"ledgr\"]";
+    let text = "[module.cart]\nkind = \"exclusiv\"\nreplicas = 2\n[module.stock]\n[module.payment]\naffinity = [\"ledgr\"]";
     let faults = Cluster::new().faults(&super::read(text, Format::Toml, "placement.toml").unwrap());
     let rules: Vec<&str> = faults.iter().filter_map(|fault| fault.split(": ").nth(1)).collect();
-    assert_eq!(rules, ["module.cart.kind", "module.stock", "module.payment.with"], "{faults:?}");
+    assert_eq!(rules, ["module.cart.kind", "module.stock", "module.payment.affinity"], "{faults:?}");
 }
 
 #[test]
@@ -355,15 +355,15 @@ require = { zone = "a" }
 kind = "replicated"
 replicas = 2
 [module.checkout]
-with = ["cart"]
-apart = ["payment"]
+affinity = ["cart"]
+anti_affinity = ["payment"]
 pin = { node = "node-2", reason = "near its disk", expires = "2026-12-02T00:00:00Z" }
 [module.payment]
 require = {}
 "#;
     assert_eq!(Cluster::new().check(text), [""; 0]);
     assert_eq!(
-        Cluster::new().check("[module.cart]\nwith = [\"checkout\"]\n[module.checkout]\nwith = [\"cart\"]"),
+        Cluster::new().check("[module.cart]\naffinity = [\"checkout\"]\n[module.checkout]\naffinity = [\"cart\"]"),
         [""; 0]
     );
 }
@@ -373,8 +373,8 @@ fn unknown_names_are_refused_with_suggestions() {
     let text = r#"
 [module.carts]
 [module.cart]
-with = ["chekout"]
-apart = ["x"]
+affinity = ["chekout"]
+anti_affinity = ["x"]
 require = { zone = "c", rack = "1" }
 pin = { node = "nod-2", reason = "r" }
 [module.payment]
@@ -385,8 +385,8 @@ spread = "zoen"
         Cluster::new().check(text),
         [
             "placement.toml:2: module.carts: no program in the cluster has a module `carts`; did you mean `cart`?",
-            "placement.toml:4: module.cart.with: no program in the cluster has a module `chekout`; did you mean `checkout`?",
-            "placement.toml:5: module.cart.apart: no program in the cluster has a module `x`; there are cart, checkout, \
+            "placement.toml:4: module.cart.affinity: no program in the cluster has a module `chekout`; did you mean `checkout`?",
+            "placement.toml:5: module.cart.anti_affinity: no program in the cluster has a module `x`; there are cart, checkout, \
              gpu, ledger, payment",
             "placement.toml:6: module.cart.require: no node has a label `rack`; there are zone",
             "placement.toml:6: module.cart.require: no node has zone = \"c\"; the nodes have a, b",
@@ -428,8 +428,8 @@ fn replicas_or_spread_of_exclusive_module_are_refused() {
 fn contradictory_rules_are_refused() {
     let text = r#"
 [module.cart]
-with = ["payment", "cart"]
-apart = ["payment", "cart"]
+affinity = ["payment", "cart"]
+anti_affinity = ["payment", "cart"]
 [module.checkout]
 kind = "replicated"
 pin = { node = "node-1", reason = "r" }
@@ -440,9 +440,9 @@ pin = { node = "node-3", reason = "r", expires = "2026-12-01T00:00:00Z" }
     assert_eq!(
         Cluster::new().check(text),
         [
-            "placement.toml:3: module.cart.with: it names the module itself; delete it there",
-            "placement.toml:4: module.cart.apart: it names the module itself; delete it there",
-            "placement.toml:4: module.cart.apart: `with` and `apart` both name `payment`; delete it in one of the two",
+            "placement.toml:3: module.cart.affinity: it names the module itself; delete it there",
+            "placement.toml:4: module.cart.anti_affinity: it names the module itself; delete it there",
+            "placement.toml:4: module.cart.anti_affinity: `affinity` and `anti_affinity` both name `payment`; delete it in one of the two",
             "placement.toml:7: module.checkout.pin: it binds the module to the one node node-1, and the module is \
              replicated on every node; let `kind` be \"exclusive\", or choose its hosts with `require`",
             "placement.toml:10: module.gpu.pin: it expired at 2026-12-01T00:00:00Z; delete it, or let it expire later",
@@ -458,10 +458,10 @@ fn pins_that_break_rules_are_refused() {
 require = { zone = "a" }
 pin = { node = "node-3", reason = "r" }
 [module.checkout]
-with = ["payment"]
+affinity = ["payment"]
 pin = { node = "node-1", reason = "r" }
 [module.payment]
-apart = ["ledger"]
+anti_affinity = ["ledger"]
 pin = { node = "node-2", reason = "r" }
 [module.ledger]
 pin = { node = "node-2", reason = "r" }
@@ -472,7 +472,7 @@ pin = { node = "node-2", reason = "r" }
             "placement.toml:4: module.cart.pin: node `node-3` is not what `require` asks for: its label zone is b, not a; \
              change one of the two",
             "placement.toml:7: module.checkout.pin: it must share its node with payment, which is pinned to node-2; pin \
-             both to one node, or change `with`",
+             both to one node, or change `affinity`",
             "placement.toml:10: module.payment.pin: it must not share its node with ledger, which is pinned to node-2 as \
              well; pin one of them elsewhere",
         ]
@@ -503,12 +503,12 @@ fn module_that_no_node_can_host_is_refused() {
                  its label zone is a, not b, node-3: its program has no such module; change `require`, or the labels of \
                  a node";
     assert_eq!(Cluster::new().check(text), [fault]);
-    let text = "[module.cart]\nrequire = { zone = \"b\" }\nwith = [\"gpu\"]";
-    let fault = "placement.toml:3: module.cart.with: no node can host both it and gpu: it can be on node-3, and gpu on \
+    let text = "[module.cart]\nrequire = { zone = \"b\" }\naffinity = [\"gpu\"]";
+    let fault = "placement.toml:3: module.cart.affinity: no node can host both it and gpu: it can be on node-3, and gpu on \
                  node-1, node-2; change `require` or `pin` of one of them";
     assert_eq!(Cluster::new().check(text), [fault]);
-    let text = "[module.cart]\nkind = \"replicated\"\nreplicas = 2\nwith = [\"payment\"]";
-    let fault = "placement.toml:4: module.cart.with: each of its 2 hosts must have payment as well, which has 1; ask for \
+    let text = "[module.cart]\nkind = \"replicated\"\nreplicas = 2\naffinity = [\"payment\"]";
+    let fault = "placement.toml:4: module.cart.affinity: each of its 2 hosts must have payment as well, which has 1; ask for \
                  more of payment, or for fewer hosts";
     assert_eq!(Cluster::new().check(text), [fault]);
 }

@@ -30,9 +30,9 @@ pub(crate) fn balance(survey: &Survey<'_>, targets: &Targets<'_>, plan: &mut Pla
     // The targets do not know the moves that are planned here. So a plan moves only one module that keeps apart from
     // others.
     let mut apart_moved = false;
-    let begun =
+    let started =
         plan.changes.iter().filter(|planned| matches!(planned.change, AssignmentChange::BeginMove { .. })).count();
-    for _ in survey.facts.moves() + begun..survey.facts.limits.max_rebalancing {
+    for _ in survey.facts.moves() + started..survey.facts.limits.max_rebalance_moves {
         let Some((module, from, to)) = best(survey, targets, &load, &movable, apart_moved) else { break };
         let Some(incarnation) = survey.facts.incarnation(to) else { break };
         apart_moved |= survey.keeps_apart(module);
@@ -72,8 +72,8 @@ fn best<'m, 'n>(
     };
     let mut full = nodes.clone();
     full.sort_unstable_by_key(|(load, node)| (Reverse(*load), *node));
-    for (most, from) in full {
-        for (_, to) in nodes.iter().take_while(|(least, _)| least + WORTH_IT <= most) {
+    for (max, from) in full {
+        for (_, to) in nodes.iter().take_while(|(least, _)| least + WORTH_IT <= max) {
             let modules = movable.get(from).into_iter().flatten().filter(|module| may(module, to));
             if let Some(module) = modules.min_by_key(|module| (tie(module, to), **module)) {
                 return Some((module, from, to));

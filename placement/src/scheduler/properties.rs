@@ -244,10 +244,10 @@ fn keeps_its_word(world: &World, plan: &Plan) {
         }
     }
     let moving = facts.assignments.values().filter(|assignment| assignment.movement().is_some()).count();
-    let begun =
+    let started =
         plan.changes.iter().filter(|planned| matches!(planned.change, AssignmentChange::BeginMove { .. })).count();
     if plan.changes.iter().any(|planned| planned.reason.starts_with("balance")) {
-        assert!(moving + begun <= facts.limits.max_rebalancing, "{moving} and {begun} moves");
+        assert!(moving + started <= facts.limits.max_rebalance_moves, "{moving} and {started} moves");
     }
 }
 
@@ -393,11 +393,11 @@ proptest! {
     }
 
     #[test]
-    fn a_new_node_takes_its_share_and_no_more(nodes in 1_usize..6, modules in 1_usize..40, max_rebalancing in 1_usize..5) {
+    fn a_new_node_takes_its_share_and_no_more(nodes in 1_usize..6, modules in 1_usize..40, max_rebalance_moves in 1_usize..5) {
         let modules: Vec<String> = (0..modules).map(|index| format!("m{index}")).collect();
         let modules: Vec<&str> = modules.iter().map(String::as_str).collect();
         let mut world = World::new(&NODES[..nodes], &modules);
-        world.limits.max_rebalancing = max_rebalancing;
+        world.limits.max_rebalance_moves = max_rebalance_moves;
         world.settle();
         prop_assert!(evenness(&world) <= 1);
         world.join("new", &[]);
@@ -447,7 +447,7 @@ fn evenness(world: &World) -> usize {
             }
         }
     }
-    let most = load.values().max();
+    let max = load.values().max();
     let least = load.values().min();
-    most.copied().unwrap_or_default() - least.copied().unwrap_or_default()
+    max.copied().unwrap_or_default() - least.copied().unwrap_or_default()
 }

@@ -35,9 +35,9 @@ fn settle(world: &mut World, calls: &[u32]) -> usize {
         if changes.is_empty() {
             return moves;
         }
-        let begun = changes.iter().filter(|it| matches!(it.change, AssignmentChange::BeginMove { .. })).count();
-        assert!(begun <= world.limits.max_moves);
-        moves += begun;
+        let started = changes.iter().filter(|it| matches!(it.change, AssignmentChange::BeginMove { .. })).count();
+        assert!(started <= world.limits.max_concurrent_moves);
+        moves += started;
         let commands = changes.into_iter().map(|it| Command::Assignment {
             module: it.module,
             expect: it.expect,
@@ -182,7 +182,7 @@ fn shards_on(world: &World, name: &str) -> usize {
 fn shards_of_a_lost_or_stopping_node_avoid_a_node_whose_factory_hangs() {
     for leave in [World::lose, World::ends] {
         let mut world = world(&["a", "b"], 8, StateClass::Ephemeral);
-        world.limits.max_rebalancing = 0;
+        world.limits.max_rebalance_moves = 0;
         world.join("c", &[]);
         break_factory(&mut world, "c");
         leave(&mut world, "a");

@@ -128,14 +128,14 @@ pub(super) fn decide<'a>(survey: &Survey<'a>, targets: &mut Targets<'a>) {
     }
 }
 
-/// Plans moves of shards that only even out the weights, `most` at the most.
-pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: usize, plan: &mut Plan) {
+/// Plans moves of shards that only even out the weights, `max` at the most.
+pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut max: usize, plan: &mut Plan) {
     for module in survey.sharded.keys().filter(|module| survey.state(module) != StateClass::Fixed) {
         let shards = weigh(survey, module);
         let mut nodes = open_nodes(survey, targets, module, &shards);
         // A node that has failed to start one shard gets no more, since it would fail those too.
         nodes.retain(|node, _| survey.facts.nodes[*node].failed.keys().all(|shard| shard.module() != module.as_str()));
-        // One shard at a time finds out whether a factory works again. More would use up `max_moves` while it hangs.
+        // One shard at a time finds out whether a factory works again. More would use up `max_concurrent_moves` while it hangs.
         for shard in &shards {
             if let Some(moving) = survey.assignment(shard.name).and_then(Assignment::moving)
                 && nodes.contains_key(&moving.to.node)
@@ -158,14 +158,14 @@ pub(super) fn balance<'a>(survey: &Survey<'a>, targets: &Targets<'a>, mut most: 
             format!("{node} has {} shards{}", own().count(), own().map(|shard| shard.load).sum::<ShardLoad>())
         };
         let mut reasons = BTreeMap::new();
-        while most > 0
+        while max > 0
             && let Some((from, index, to)) = best(survey, &nodes, &movable, tolerance)
             && let Some(target) = survey.facts.incarnation(to)
         {
             let shard = movable.entry(from).or_default().remove(index);
             *nodes.entry(from).or_default() -= shard.weight;
             *nodes.entry(to).or_default() += shard.weight;
-            most -= 1;
+            max -= 1;
             if !can_start(survey, module, to) {
                 nodes.remove(to);
             }

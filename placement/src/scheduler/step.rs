@@ -209,7 +209,7 @@ impl Step<'_, '_> {
         is_expected.then(|| {
             format!(
                 "it waits for {node}, whose disk alone has its newest checkpoint; start that node, or give the state up with \
-                 `outpost drain {node} --lose-state`"
+                 `outpost node drain {node} --discard-state`"
             )
         })
     }
@@ -291,7 +291,7 @@ impl Step<'_, '_> {
         self.misplaced(if self.survey.state(self.module) == StateClass::Fixed {
             vec![format!(
                 "it would have to leave {} ({objection}), but its state can't travel; move it by hand with `outpost move \
-                 --lose-state`, or register it with `.stateless()` if it has none",
+                 --discard-state`, or register it with `.stateless()` if it has none",
                 owner.node
             )]
         } else {

@@ -328,10 +328,10 @@ fn number_of_concurrent_moves_is_limited() {
         world.assignment(name, AssignmentChange::Activated);
     }
     world.join("node-2", &[]);
-    world.limits.max_moves = 3;
+    world.limits.max_concurrent_moves = 3;
     world.command(Command::Drain { node: node("node-1"), why: String::new(), lose_state: false });
-    let begun = world.changes();
-    assert_eq!(begun.len(), 3, "{begun:?}");
+    let started = world.changes();
+    assert_eq!(started.len(), 3, "{started:?}");
     world.assignment("m0", AssignmentChange::BeginMove { to: world.incarnation("node-2"), cause: MoveCause::Rules });
     assert_eq!(world.changes().len(), 2);
     world.cordon("node-1", false);
@@ -370,7 +370,7 @@ fn a_module_with_state_is_taken_over_but_never_moved() {
     assert_eq!(
         world.misplaced("ledger"),
         ["it would have to leave node-1 (it is draining), but its state can't travel; move it \
-          by hand with `outpost move --lose-state`, or register it with `.stateless()` if it has none"]
+          by hand with `outpost move --discard-state`, or register it with `.stateless()` if it has none"]
     );
     world.leave("node-1");
     assert_eq!(world.changes(), ["ledger: assign to node-2#1"]);
@@ -395,7 +395,7 @@ fn stateful_module_moves_at_an_operators_request() {
 fn modules_that_belong_together_share_a_node() {
     let mut world = World::new(&["node-1", "node-2", "node-3"], &["a", "b", "c", "d", "e", "f"]);
     world.settle();
-    world.ask("[module.a]\nwith = [\"b\"]\n[module.b]\nwith = [\"c\"]\n[module.c]\nwith = [\"a\"]");
+    world.ask("[module.a]\naffinity = [\"b\"]\n[module.b]\naffinity = [\"c\"]\n[module.c]\naffinity = [\"a\"]");
     world.settle();
     assert_eq!(world.hosts("a"), world.hosts("b"));
     assert_eq!(world.hosts("a"), world.hosts("c"));
@@ -416,7 +416,7 @@ fn module_moves_to_its_stateful_companion() {
     world.join("node-2", &[]);
     world.settle();
     assert_eq!(world.hosts("ledger"), "node-2");
-    world.ask("[module.ledger]\nwith = [\"cart\"]");
+    world.ask("[module.ledger]\naffinity = [\"cart\"]");
     assert_eq!(world.changes(), ["cart: begin a move to node-2#1"]);
 }
 
@@ -427,7 +427,7 @@ fn replicated_module_follows_its_exclusive_companion() {
     for name in ["node-1", "node-2", "node-3"] {
         world.join(name, &[]);
     }
-    world.ask("[module.cart]\nwith = [\"cache\"]");
+    world.ask("[module.cart]\naffinity = [\"cache\"]");
     world.settle();
     assert_eq!(world.hosts("cart"), world.hosts("cache"));
     assert_eq!(world.plan(), Plan::default());
@@ -441,7 +441,7 @@ fn each_replica_shares_its_node_with_its_companion() {
     for name in ["node-1", "node-2", "node-3", "node-4", "node-5"] {
         world.join(name, &[]);
     }
-    world.ask("[module.api]\nwith = [\"cache\"]");
+    world.ask("[module.api]\naffinity = [\"cache\"]");
     world.settle();
     let cache = world.hosts("cache");
     assert!(world.hosts("api").split(", ").all(|host| cache.contains(host)));
@@ -452,7 +452,7 @@ fn each_replica_shares_its_node_with_its_companion() {
 fn modules_kept_apart_never_share_a_node() {
     let mut world = on_node_1(&["node-1", "node-2"], "");
     world.program.insert(module("payment"), declared(Kind::Exclusive, false));
-    world.ask("[module.payment]\napart = [\"cart\"]\nrequire = { zone = \"a\" }");
+    world.ask("[module.payment]\nanti_affinity = [\"cart\"]\nrequire = { zone = \"a\" }");
     world.join("node-3", &[("zone", "a")]);
     world.settle();
     assert_eq!((world.hosts("cart"), world.hosts("payment")), ("node-1".into(), "node-3".into()));
@@ -470,8 +470,8 @@ fn modules_move_in_a_chain_to_make_room() {
     let mut world = World::new(&[], &["b", "c"]);
     world.join("node-1", &[("a", "y"), ("b", "y")]);
     world.ask(
-        "[module.a]\nrequire = { a = \"y\" }\napart = [\"b\", \"c\"]\n\
-               [module.b]\nrequire = { b = \"y\" }\napart = [\"c\"]\n[module.c]\nrequire = { c = \"y\" }",
+        "[module.a]\nrequire = { a = \"y\" }\nanti_affinity = [\"b\", \"c\"]\n\
+               [module.b]\nrequire = { b = \"y\" }\nanti_affinity = [\"c\"]\n[module.c]\nrequire = { c = \"y\" }",
     );
     world.settle();
     world.join("node-2", &[("b", "y"), ("c", "y")]);
@@ -489,7 +489,7 @@ fn modules_move_in_a_chain_to_make_room() {
 
 #[test]
 fn module_stays_unplaced_rather_than_break_apart_rule() {
-    let mut world = on_node_1(&["node-1"], "[module.payment]\napart = [\"cart\"]");
+    let mut world = on_node_1(&["node-1"], "[module.payment]\nanti_affinity = [\"cart\"]");
     world.program.insert(module("payment"), declared(Kind::Exclusive, false));
     world.join("node-1", &[]);
     world.ended.insert(Incarnation { node: node("node-1"), generation: 1 });
@@ -782,6 +782,6 @@ fn moving_module_draws_no_companion_along() {
     world.join("a", &[]);
     world.act();
     world.ends("node-3");
-    world.ask("[module.mail]\nwith = [\"payment\"]");
+    world.ask("[module.mail]\naffinity = [\"payment\"]");
     world.settle();
 }

@@ -83,7 +83,7 @@ impl World {
             state: State::default(),
             observed: BTreeMap::new(),
             ended: BTreeSet::new(),
-            limits: Limits { max_rebalancing: 2, max_moves: 32 },
+            limits: Limits { max_rebalance_moves: 2, max_concurrent_moves: 32 },
             now: Timestamp(0),
             program,
             version: "1".to_owned(),

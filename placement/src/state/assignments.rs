@@ -183,7 +183,7 @@ impl Edit<'_> {
         if cause == MoveCause::Operator && matches!(self.assignment.hosting, Hosting::Replicated { .. }) {
             self.state.in_force(to)?;
             self.assignment.sole_host = Some(to.node.clone());
-            return Ok(EventDraft::new("kept", format!("{module} is to be on {} alone", to.node)).on(&to.node));
+            return Ok(EventDraft::new("retained", format!("{module} is to be on {} alone", to.node)).on(&to.node));
         }
         let Hosting::Exclusive { owner, active, moving, .. } = &mut self.assignment.hosting else {
             return Err(self.refuse_step());
@@ -198,12 +198,12 @@ impl Edit<'_> {
             }
             // An operator gathers all shards. The balance must not take those away that are there already.
             self.assignment.chosen = true;
-            return Ok(EventDraft::new("kept", format!("{module} stays on {}", to.node)).on(&to.node));
+            return Ok(EventDraft::new("retained", format!("{module} stays on {}", to.node)).on(&to.node));
         }
         self.state.in_force(to)?;
         let Proposal { at, by, .. } = self.proposal;
         *moving = Some(Move { id: self.state.index, to: to.clone(), cause, at: *at, by: by.clone(), split: None });
-        Ok(EventDraft::new("move-begun", format!("{module} moves from {} to {}", owner.node, to.node)).on(&to.node))
+        Ok(EventDraft::new("move-started", format!("{module} moves from {} to {}", owner.node, to.node)).on(&to.node))
     }
 
     fn abort_move(&mut self) -> Result<EventDraft, Rejection> {
@@ -220,7 +220,7 @@ impl Edit<'_> {
         from.unwanted = true;
         let source = &from.who.node;
         let text = format!("{module} is to stay on {source}, if that has not given it to {} yet", owner.node);
-        Ok(EventDraft::new("move-unwanted", text).on(source))
+        Ok(EventDraft::new("move-aborting", text).on(source))
     }
 
     fn hand_over(&mut self) -> Result<EventDraft, Rejection> {

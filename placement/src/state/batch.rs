@@ -68,8 +68,8 @@ impl State {
             };
             let mut text = match &*kind {
                 "assigned" => format!("{shards} are for {node} to serve"),
-                "move-begun" => format!("{shards} move to {node}"),
-                "kept" => format!("{shards} stay on {node}"),
+                "move-started" => format!("{shards} move to {node}"),
+                "retained" => format!("{shards} stay on {node}"),
                 "move-prepared" => format!("{node} is ready for {shards}"),
                 "moved" | "activated" => format!("{node} serves {shards}"),
                 _ => format!("the moves of {shards} are given up"),

@@ -59,8 +59,8 @@ impl JobStep {
         match self {
             Self::Scheduled => "task-scheduled",
             Self::Requested => "task-requested",
-            Self::Begun => "task-begun",
-            Self::Done => "task-done",
+            Self::Begun => "task-started",
+            Self::Done => "task-completed",
         }
     }
 }

@@ -98,7 +98,7 @@ impl State {
     pub(super) fn pass_trial(&mut self, incarnation: &Incarnation) -> Result<EventDraft, Rejection> {
         let node = &incarnation.node;
         self.record_of(incarnation)?.is_on_trial = false;
-        Ok(EventDraft::new("trial-passed", format!("{node} has tried the state of the other versions")).on(node))
+        Ok(EventDraft::new("state-check-passed", format!("{node} has tried the state of the other versions")).on(node))
     }
 
     /// Checks that a node can work with each node that may still run. Its own last process counts too, since that has
@@ -202,7 +202,7 @@ impl State {
             return Err(Rejection::StillThere(node.clone()));
         }
         self.nodes.remove(node);
-        Ok(EventDraft::new("node-forgotten", format!("{node} was forgotten: it left long ago")).on(node))
+        Ok(EventDraft::new("node-removed", format!("{node} was forgotten: it left long ago")).on(node))
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) -> Result<EventDraft, Rejection> {
@@ -216,7 +216,7 @@ impl State {
         self.retired.insert(raft_id);
         self.nodes.remove(node);
         self.drop_interfaces();
-        Ok(EventDraft::new("node-forgotten", format!("{node} was forgotten")).on(node))
+        Ok(EventDraft::new("node-removed", format!("{node} was forgotten")).on(node))
     }
 
     pub(super) fn cordon(&mut self, node: &NodeId, cordoned: bool) -> Result<EventDraft, Rejection> {

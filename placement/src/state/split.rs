@@ -82,7 +82,7 @@ impl State {
                     by: proposal.by.clone(),
                     split: Some(count),
                 });
-                EventDraft::new("split-begun", format!("{} splits {module} into {count} shards", owner.node))
+                EventDraft::new("split-started", format!("{} splits {module} into {count} shards", owner.node))
                     .on(&owner.node)
             }
             Some(_) => return Err(refuse("it is starting or moving; try again")),

@@ -36,7 +36,7 @@ impl State {
             (Err(problem), _) => Some(problem.clone()),
             (Ok(own), Some(recorded)) if own.id != recorded.id => Some(format!(
                 "it reaches store {id} at {}, and the cluster's data is in store {} at {}; give all nodes the same \
-                 `store.url`, or go on with the data of this store: `outpost adopt --store {id}`",
+                 `store.url`, or go on with the data of this store: `outpost cluster adopt-store {id}`",
                 own.place,
                 recorded.id,
                 recorded.place,
@@ -100,7 +100,7 @@ impl State {
             Ok(KnownStore { id, place }) => format!("{node} reaches store {id} at {place}"),
             Err(problem) => format!("{node}: {problem}"),
         };
-        Ok(EventDraft::new("store-reached", text).on(node))
+        Ok(EventDraft::new("store-connected", text).on(node))
     }
 
     pub(super) fn adopt_store(&mut self, id: &str) -> Result<EventDraft, Rejection> {

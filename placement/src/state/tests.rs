@@ -156,7 +156,7 @@ fn protocol_levels_in_a_cluster_differ_by_one_at_most() {
     assert_eq!(
         world.restart("b", level(3)).unwrap_err().to_string(),
         "node `b` has protocol level 3, and node `a` is registered with level 1; the levels in a cluster may differ by \
-         one: change the version of Outpost by one level at a time, or remove `a` with `outpost forget` if it is gone"
+         one: change the version of Outpost by one level at a time, or remove `a` with `outpost node remove` if it is gone"
     );
     world.restart("a", level(2)).unwrap();
     world.restart("b", level(3)).expect("the next upgrade begins");
@@ -293,7 +293,7 @@ fn notices_change_only_events_and_push_no_others_out() {
     for index in 2..1000 {
         state.apply(index, &proposal).unwrap();
     }
-    assert_eq!((state.events.len(), state.events[0].kind.as_str()), (EVENTS, "cluster-founded"));
+    assert_eq!((state.events.len(), state.events[0].kind.as_str()), (EVENTS, "cluster-created"));
     state.events.truncate(1);
     assert_eq!(state, State { index: 999, ..before });
 }

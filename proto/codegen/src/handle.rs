@@ -497,7 +497,7 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
             quote! { impl ::tonic::IntoRequest<#request> },
         )
     };
-    let answer = if method.server_streams {
+    let output = if method.server_streams {
         quote! { ::outpost::Streaming<#response> }
     } else {
         quote! { #response }
@@ -568,7 +568,7 @@ fn handle_function(method: &Method, codec: Option<&Expr>) -> proc_macro2::TokenS
         pub async fn #ident(
             &self,
             request: #argument,
-        ) -> ::std::result::Result<::tonic::Response<#answer>, ::tonic::Status> {
+        ) -> ::std::result::Result<::tonic::Response<#output>, ::tonic::Status> {
             #body
         }
     }

@@ -77,15 +77,15 @@ pub struct Builder {
 impl Builder {
     /// Adds a folder in which imports are looked up. The first call replaces the default.
     #[must_use]
-    pub fn include(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.includes.push(folder.into());
+    pub fn include(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.includes.push(dir.into());
         self
     }
 
     /// Writes the code into this folder instead of cargo's `OUT_DIR`.
     #[must_use]
-    pub fn out_dir(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.out_dir = Some(folder.into());
+    pub fn out_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.out_dir = Some(dir.into());
         self
     }
 
@@ -145,7 +145,7 @@ impl Builder {
         }
 
         let out_dir = match self.out_dir {
-            Some(folder) => folder,
+            Some(dir) => dir,
             None => PathBuf::from(std::env::var_os("OUT_DIR").ok_or(Error::NoOutDir)?),
         };
         let comments = with_comments(&descriptors).encode_to_vec();
@@ -228,17 +228,17 @@ fn with_comments(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
 
 fn default_includes(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
     let root = Path::new("proto");
-    let mut folders: Vec<PathBuf> = Vec::new();
+    let mut dirs: Vec<PathBuf> = Vec::new();
     for file in files {
         let file = file.as_ref();
-        let folder = if file.starts_with(root) { root } else { file.parent().unwrap_or(Path::new(".")) };
+        let dir = if file.starts_with(root) { root } else { file.parent().unwrap_or(Path::new(".")) };
         // The parent of a bare file name is "".
-        let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-        if !folders.iter().any(|known| known == folder) {
-            folders.push(folder.to_owned());
+        let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+        if !dirs.iter().any(|known| known == dir) {
+            dirs.push(dir.to_owned());
         }
     }
-    folders
+    dirs
 }
 
 /// The parsed files and their imports.
@@ -354,17 +354,17 @@ mod tests {
 
     /// Returns the error for the content of one file.
     fn error_of(proto: &str) -> String {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir_all(folder.path().join("shop")).unwrap();
-        let file = folder.path().join("shop/cart.proto");
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("shop")).unwrap();
+        let file = dir.path().join("shop/cart.proto");
         fs::write(&file, proto).unwrap();
-        let includes = [folder.path().to_owned()];
+        let includes = [dir.path().to_owned()];
         let error = match parse(&[&file], &includes) {
             Err(error) => error,
             Ok(parsed) => handle_names_are_free(&parsed.descriptors, "Handle").unwrap_err(),
         };
         // Cargo shows the `Debug` output of a failed build script.
-        format!("{error:?}").replace(&*folder.path().to_string_lossy(), "DIR")
+        format!("{error:?}").replace(&*dir.path().to_string_lossy(), "DIR")
     }
 
     #[test]
@@ -401,13 +401,13 @@ mod tests {
     /// Trees of published files often have the newest `descriptor.proto`, which the compiler can't read.
     #[test]
     fn copies_of_protobufs_own_files_are_ignored() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir_all(folder.path().join("google/protobuf")).unwrap();
-        fs::write(folder.path().join("google/protobuf/descriptor.proto"), "syntax = \"of the future\";").unwrap();
-        let file = folder.path().join("cart.proto");
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("google/protobuf")).unwrap();
+        fs::write(dir.path().join("google/protobuf/descriptor.proto"), "syntax = \"of the future\";").unwrap();
+        let file = dir.path().join("cart.proto");
         fs::write(&file, "syntax = \"proto3\";\nimport \"google/protobuf/descriptor.proto\";\nservice Cart {}")
             .unwrap();
-        assert!(parse(&[&file], &[folder.path().to_owned()]).is_ok());
+        assert!(parse(&[&file], &[dir.path().to_owned()]).is_ok());
     }
 
     #[test]
@@ -514,14 +514,14 @@ mod tests {
 
     #[test]
     fn retired_method_has_no_saved_call_and_a_deprecated_handle_method() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("cart.proto");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cart.proto");
         let proto = "syntax = 'proto3'; package shop; import 'outpost/v1/options.proto'; message Ask {}\n\
                      service Cart { rpc Add(Ask) returns (Ask);\n\
                      rpc Gift(Ask) returns (Ask) { option (outpost.v1.retired) = true; } }";
         fs::write(&file, proto).unwrap();
-        configure().out_dir(folder.path()).compile(&[file]).unwrap();
-        let code: String = fs::read_to_string(folder.path().join("shop.rs")).unwrap().split_whitespace().collect();
+        configure().out_dir(dir.path()).compile(&[file]).unwrap();
+        let code: String = fs::read_to_string(dir.path().join("shop.rs")).unwrap().split_whitespace().collect();
         assert!(code.contains("pubfnadd(request:") && !code.contains("pubfngift(request:"), "{code}");
         assert!(code.contains("#[deprecated]pubasyncfngift(&self,"), "{code}");
         assert!(!code.contains("#[deprecated]pubasyncfnadd("), "{code}");

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{CallFigures, Edge, Graph};
+use super::{CallStats, Edge, Graph};
 use crate::text::{rate, seconds, table};
 
-impl CallFigures {
+impl CallStats {
     fn calls(&self) -> String {
         format!("{}{}", if self.estimated { "~" } else { "" }, rate(self.calls_per_second))
     }
@@ -34,7 +34,7 @@ impl Edge {
 
     fn label(&self) -> Option<String> {
         let parts: Vec<String> =
-            self.event_names().into_iter().chain(self.measured.as_ref().map(CallFigures::label)).collect();
+            self.event_names().into_iter().chain(self.measured.as_ref().map(CallStats::label)).collect();
         (!parts.is_empty()).then(|| parts.join(": "))
     }
 
@@ -50,7 +50,7 @@ impl Graph {
             return "no modules call each other in a circle\n".to_owned();
         }
         let rows = self.edges.iter().map(|edge| {
-            let cell = |text: fn(&CallFigures) -> Option<String>| {
+            let cell = |text: fn(&CallStats) -> Option<String>| {
                 edge.measured.as_ref().and_then(text).unwrap_or("-".to_owned())
             };
             let calls = cell(|it| Some(it.calls()));

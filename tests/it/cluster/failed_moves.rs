@@ -22,10 +22,10 @@ fn starts_on_n1(book: &Arc<Book>, error: Option<&'static str>) -> impl Fn(&str) 
 
 /// Moves `kinds` to `n2`, where it does not start, under load. Returns the event that ends the attempt.
 async fn move_in_vain(cluster: &TestCluster, book: &Book) -> String {
-    let load = Load::start(cluster, &cluster.names());
+    let load = Load::start(cluster, &cluster.node_names());
     let (home, epoch) = cluster.wait_until("kinds to serve", |view| settled(view, "kinds")).await;
     assert_eq!(home, "n1");
-    cluster.begin_move("kinds", "n2").await.unwrap();
+    cluster.start_move("kinds", "n2").await.unwrap();
     let stays = |view: &admin::Cluster| match settled(view, "kinds")? {
         (host, now) if host == home && now == epoch => Ok(()),
         other => Err(format!("{other:?}")),

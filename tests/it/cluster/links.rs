@@ -15,20 +15,20 @@ impl Relay for Wordy {
 /// A stream between two nodes whose connection others share.
 struct OpenStream {
     asks: mpsc::Sender<Ask>,
-    answers: outpost::Streaming<Answer>,
+    responses: outpost::Streaming<Answer>,
 }
 
 impl OpenStream {
     async fn of(kinds: &KindsHandle) -> Self {
         let (asks, open) = mpsc::channel(1);
-        let answers = kinds.bidi(ReceiverStream::new(open)).await.unwrap().into_inner();
-        Self { asks, answers }
+        let responses = kinds.bidi(ReceiverStream::new(open)).await.unwrap().into_inner();
+        Self { asks, responses }
     }
 
     async fn assert_goes_on(&mut self) {
         self.asks.send(ask("still there")).await.unwrap();
-        let answer = within("an answer on the connection", self.answers.message()).await;
-        assert_eq!(answer.unwrap().unwrap().text, "still there");
+        let response = within("an answer on the connection", self.responses.message()).await;
+        assert_eq!(response.unwrap().unwrap().text, "still there");
     }
 }
 
@@ -64,16 +64,16 @@ async fn cancelled_streams_with_data_in_flight_end_no_other() {
     for _ in 0..1_200 {
         given_up.push(OpenStream::of(&kinds).await);
     }
-    let answer = "x".repeat(1_000);
+    let response = "x".repeat(1_000);
     let asked = async {
         for stream in &given_up {
-            stream.asks.send(ask(&answer)).await.unwrap();
+            stream.asks.send(ask(&response)).await.unwrap();
         }
     };
-    let on_their_way = proxy.hold_answers(given_up.len() * answer.len());
+    let on_their_way = proxy.hold_responses(given_up.len() * response.len());
     within("answers on their way", async { tokio::join!(on_their_way, asked) }).await;
     drop(given_up);
-    proxy.release_answers();
+    proxy.release_responses();
     beside.assert_goes_on().await;
 }
 
@@ -86,12 +86,12 @@ async fn stopping_node_finishes_sending_its_answers() {
     let kinds: KindsHandle = cluster.handle("n1");
     let call = kinds.unary(Ask { payload: vec![1; 3 << 20], ..ask("") });
     let stop = async {
-        proxy.slow_answers(32 << 10).await;
+        proxy.slow_responses(32 << 10).await;
         cluster.stop("n2").await
     };
-    let (answer, stopped) = within("the answer, and the end of the node", async { tokio::join!(call, stop) }).await;
-    assert_eq!(answer.map(|answer| answer.into_inner().payload.len()).unwrap(), 3 << 20);
-    assert_eq!(stopped.calls_cut, 0);
+    let (response, stopped) = within("the answer, and the end of the node", async { tokio::join!(call, stop) }).await;
+    assert_eq!(response.map(|response| response.into_inner().payload.len()).unwrap(), 3 << 20);
+    assert_eq!(stopped.calls_cancelled, 0);
 }
 
 #[tokio::test]

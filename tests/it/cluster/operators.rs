@@ -51,15 +51,16 @@ async fn placement_change_with_a_stale_index_is_refused() {
 #[tokio::test]
 async fn module_is_scaled_out_and_in_and_rolled_back() {
     let (cluster, book) = witnessed(nodes(3)).await;
-    let load = Load::start(&cluster, &cluster.names());
+    let load = Load::start(&cluster, &cluster.node_names());
     let scale = async |replicas| {
-        let request = ScaleRequest { module: "kinds".into(), replicas, by: "tester".into(), ..ScaleRequest::default() };
+        let request =
+            ScaleRequest { module: "kinds".into(), replicas, author: "tester".into(), ..ScaleRequest::default() };
         cluster.any_admin().scale(request).await.unwrap().into_inner().placement
     };
     assert_eq!(scale(2).await, 1);
     cluster.hosts_of("kinds", 2).await;
     assert_eq!(scale(0).await, 2);
-    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.names());
+    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.node_names());
     assert_eq!(scale(1).await, 3);
     cluster.hosts_of("kinds", 1).await;
     let back = RollbackRequest { version: 2, ..RollbackRequest::default() };
@@ -71,10 +72,10 @@ async fn module_is_scaled_out_and_in_and_rolled_back() {
     load.more(100).await;
     assert_once(&load.stop().await, &book);
     let history = cluster.any_admin().history(HistoryRequest {}).await.unwrap().into_inner().versions;
-    let told: Vec<_> = history.iter().map(|version| (version.version, version.why.as_str())).collect();
+    let told: Vec<_> = history.iter().map(|version| (version.version, version.reason.as_str())).collect();
     let scaled = [(3, "scale kinds to 1"), (2, "scale kinds to every"), (1, "scale kinds to 2")];
     assert_eq!(told[2..], scaled, "the newest first");
-    assert_eq!((history[2].by.as_str(), told[1].1), ("tester", "back to version 2"));
+    assert_eq!((history[2].author.as_str(), told[1].1), ("tester", "back to version 2"));
     let unknown = RollbackRequest { version: 99, ..RollbackRequest::default() };
     assert_eq!(cluster.any_admin().rollback(unknown).await.unwrap_err().code(), Code::NotFound);
 }
@@ -93,7 +94,7 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
         }
     };
     cluster.wait_until("the pin to hold", on("n2")).await;
-    let moved = outpost_testkit::until("the pin to expire", async || match cluster.begin_move("kinds", "n3").await {
+    let moved = outpost_testkit::until("the pin to expire", async || match cluster.start_move("kinds", "n3").await {
         Err(status) if status.message().contains("unpin") => Err(status.message().to_owned()),
         moved => Ok(moved),
     });
@@ -101,7 +102,7 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
     cluster.wait_until("the move", on("n3")).await;
     cluster.any_admin().pin(PinRequest { reason: "a test".into(), ..pin }).await.unwrap();
     cluster.wait_until("the pin to hold", on("n2")).await;
-    let status = cluster.begin_move("kinds", "n1").await.unwrap_err();
+    let status = cluster.start_move("kinds", "n1").await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
     cluster.any_admin().unpin(UnpinRequest { module: "kinds".into(), ..UnpinRequest::default() }).await.unwrap();
     cluster.move_module("kinds", "n1").await;
@@ -111,15 +112,15 @@ async fn pin_holds_a_module_until_expiry_or_unpin() {
 async fn a_cordoned_node_gets_nothing_new() {
     let (cluster, _) = witnessed(nodes(3)).await;
     let cordon = async |cordoned| {
-        let request = CordonRequest { node: "n3".into(), cordoned, by: String::new() };
+        let request = CordonRequest { node: "n3".into(), cordoned, author: String::new() };
         cluster.any_admin().cordon(request).await.unwrap().into_inner().changed
     };
     assert!(cordon(true).await);
     assert!(!cordon(true).await, "it was so already");
-    let status = cluster.begin_move("kinds", "n3").await.unwrap_err();
+    let status = cluster.start_move("kinds", "n3").await.unwrap_err();
     assert!(status.message().contains("cordoned"), "{status:?}");
     cluster.try_apply("[module.kinds]\nkind = \"replicated\"\nreplicas = \"every\"").await.unwrap();
     assert_eq!(cluster.hosts_of("kinds", 2).await, ["n1", "n2"]);
     cordon(false).await;
-    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.names());
+    assert_eq!(cluster.hosts_of("kinds", 3).await, cluster.node_names());
 }

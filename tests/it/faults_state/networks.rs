@@ -26,7 +26,7 @@ async fn move_between_disconnected_nodes_is_aborted_harmlessly() {
     callers.more(200, LIMIT).await;
     network.cut_between(source, target);
     let cut = Instant::now();
-    scene.fleet.begin_move(leader, "store", target).await.unwrap();
+    scene.fleet.start_move(leader, "store", target).await.unwrap();
     let name = scene.fleet.node(source).name.clone();
     scene.home(leader, Duration::from_secs(30), |owner| owner == name).await;
     println!("the move was given up after {:?}", cut.elapsed());
@@ -157,7 +157,7 @@ mod long {
         network.narrow(100);
         callers.more(1000, LIMIT).await;
         let began = Instant::now();
-        scene.fleet.begin_move(leader, "store", target).await.unwrap();
+        scene.fleet.start_move(leader, "store", target).await.unwrap();
         let name = scene.fleet.node(target).name.clone();
         scene.home(leader, 2 * MINUTE, |owner| owner == name).await;
         let took = began.elapsed();
@@ -177,7 +177,9 @@ mod long {
     async fn two_halves_that_share_one_node_have_one_leader() {
         let voters = r#"cluster.initial_voters=["node-1", "node-2", "node-3", "node-4", "node-5"]"#;
         // One half can't reach the new owner. Its nodes must give a call up before the client does.
-        let Some((network, scene)) = scene(5, Class::Durable, &[voters, "cluster.call_wait=10s"]).await else { return };
+        let Some((network, scene)) = scene(5, Class::Durable, &[voters, "cluster.max_call_wait=10s"]).await else {
+            return;
+        };
         bridge(&network, &scene, minutes(2)).await;
     }
 

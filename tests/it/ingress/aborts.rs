@@ -27,7 +27,7 @@ async fn upload_that_is_reset_is_not_whole_by_any_protocol_at_any_node() {
     let (cluster, seen) = two_nodes().await;
     let mut sent = 0;
     let mut whole = 0;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         for content_type in PROTOCOLS {
             let (mut raw, _) = Raw::connect(cluster.node(&node).ingress_address()).await.unwrap();
             // The reset races with the end of the call, so each kind is tried several times. The last upload is whole.
@@ -54,7 +54,7 @@ async fn upload_that_is_reset_is_not_whole_by_any_protocol_at_any_node() {
 async fn upload_by_http1_that_ends_early_is_not_whole() {
     let (cluster, seen) = two_nodes().await;
     let mut sent = 0;
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         for content_type in &PROTOCOLS[1..] {
             for framing in
                 ["content-length: 10\r\n\r\n\0\0\0\0\0", "transfer-encoding: chunked\r\n\r\n5\r\n\0\0\0\0\0\r\n"]
@@ -107,9 +107,9 @@ async fn response_that_an_external_server_resets_is_broken() {
     let program = || App::new("kinds", "1.0.0").add(Module::external::<KindsHandle>("kinds").public());
     let cluster = nodes(1).set("external.kinds.address", &address).start(program).await;
     let kinds: KindsHandle = cluster.handle("n1");
-    let mut answers = kinds.server_stream(Ask::default()).await.unwrap().into_inner();
-    answers.message().await.unwrap().unwrap();
+    let mut responses = kinds.server_stream(Ask::default()).await.unwrap().into_inner();
+    responses.message().await.unwrap().unwrap();
     kinds.unary(Ask::default()).await.unwrap_err();
-    let status = answers.message().await.unwrap_err();
-    assert_eq!(verdict(&status), (Code::Unavailable, "broken", "unknown"), "{status}");
+    let status = responses.message().await.unwrap_err();
+    assert_eq!(verdict(&status), (Code::Unavailable, "connection-lost", "unknown"), "{status}");
 }

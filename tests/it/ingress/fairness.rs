@@ -35,13 +35,13 @@ async fn a_call_takes_no_permit_and_no_seat_before_its_request_has_ended() {
         }
         for address in addresses {
             let stranger = Stranger::connect(address).await;
-            let mut begun = Vec::new();
+            let mut started = Vec::new();
             for line in [UNARY, "POST /kinds.v1.Kinds/ServerStream"] {
                 for content_type in ["application/grpc", "application/grpc-web"] {
                     for sent in [Vec::new(), vec![0, 0], framed(&sized(100_000))] {
                         let mut exchange = stranger.begin(line, &[("content-type", content_type)]).await;
                         exchange.write(sent);
-                        begun.push(exchange);
+                        started.push(exchange);
                     }
                 }
             }

@@ -6,20 +6,20 @@ use super::*;
 struct Honest {
     client: KindsClient<Channel>,
     sender: mpsc::Sender<Ask>,
-    answers: Streaming<Answer>,
+    responses: Streaming<Answer>,
 }
 
 impl Honest {
     async fn new(fixture: &Fixture) -> Self {
         let mut client = fixture.client();
-        let (sender, answers) = open_call(&mut client).await;
-        Self { client, sender, answers }
+        let (sender, responses) = open_call(&mut client).await;
+        Self { client, sender, responses }
     }
 
     async fn assert_unharmed(&mut self, by: &str) {
         self.sender.send(ask(Deed::Unspecified)).await.unwrap();
-        let answer = self.answers.message().await.unwrap_or_else(|status| panic!("after {by}: {status:?}"));
-        assert_eq!(answer.unwrap().text, "hello", "after {by}");
+        let response = self.responses.message().await.unwrap_or_else(|status| panic!("after {by}: {status:?}"));
+        assert_eq!(response.unwrap().text, "hello", "after {by}");
         self.client.unary(ask(Deed::Unspecified)).await.unwrap_or_else(|status| panic!("after {by}: {status:?}"));
     }
 }
@@ -80,10 +80,10 @@ async fn http2_flood_ends_only_its_own_connection() {
     };
     flood(&fixture, "calls that are reset", false, &[], calls_that_are_reset).await;
 
-    let begun = frame(kind::HEADERS, 0, 1, &call);
+    let started = frame(kind::HEADERS, 0, 1, &call);
     let field = [&[0, 1, b'a', 100][..], &[b'x'; 100]].concat();
-    flood(&fixture, "CONTINUATION", false, &begun, |_| frame(kind::CONTINUATION, 0, 1, &field)).await;
-    flood(&fixture, "empty CONTINUATION", false, &begun, |_| frame(kind::CONTINUATION, 0, 1, &[])).await;
+    flood(&fixture, "CONTINUATION", false, &started, |_| frame(kind::CONTINUATION, 0, 1, &field)).await;
+    flood(&fixture, "empty CONTINUATION", false, &started, |_| frame(kind::CONTINUATION, 0, 1, &[])).await;
 
     let open = frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/ClientStream"));
     flood(&fixture, "empty DATA", false, &open, |_| frame(kind::DATA, 0, 1, &[])).await;

@@ -10,7 +10,7 @@ async fn a_browser_calls_by_grpc_web() {
         let (status, headers, body) = http(fixture.address(), version, request, framed(&ask(Deed::Unspecified))).await;
         assert_eq!(status, StatusCode::OK);
         assert_eq!(headers[header::CONTENT_TYPE], "application/grpc-web+proto");
-        assert_web_answer(&body);
+        assert_web_response(&body);
 
         let request = post("application/grpc-web-text+proto").header(header::ACCEPT, "application/grpc-web-text+proto");
         let sent = BASE64_STANDARD.encode(framed(&ask(Deed::Unspecified)));
@@ -19,7 +19,7 @@ async fn a_browser_calls_by_grpc_web() {
         assert_eq!(headers[header::CONTENT_TYPE], "application/grpc-web-text+proto");
         // Padded pieces, one after another.
         let body: Vec<u8> = body.chunks(4).flat_map(|four| BASE64_STANDARD.decode(four).unwrap()).collect();
-        assert_web_answer(&body);
+        assert_web_response(&body);
     }
 }
 
@@ -29,24 +29,24 @@ async fn grpc_web_reaches_remote_and_deduplicating_modules() {
     let cluster = nodes(2).start(|| app(Obedient::default())).await;
     cluster.host_of("kinds").await;
     let versions = [http::Version::HTTP_11, http::Version::HTTP_2];
-    for (node, version) in cluster.names().iter().flat_map(|node| versions.map(|version| (node, version))) {
+    for (node, version) in cluster.node_names().iter().flat_map(|node| versions.map(|version| (node, version))) {
         for bytes in [0, 40_000] {
             let request = post("application/grpc-web+proto");
             let (status, _, body) =
                 http(cluster.node(node).ingress_address(), version, request, framed(&sized(bytes))).await;
             assert_eq!(status, StatusCode::OK);
-            assert_web_answer(&body);
+            assert_web_response(&body);
         }
     }
 
-    let node = deliveries::stateless_app("n1", &Arc::default()).start(&Sources::on_free_ports()).await.unwrap();
+    let node = deliveries::stateless_app("n1", &Arc::default()).start(&ConfigSources::on_free_ports()).await.unwrap();
     for version in versions {
         let request = http::Request::post("/delivery.v1.Deliveries/Dedupe")
             .header(header::CONTENT_TYPE, "application/grpc-web+proto");
         let work = Work { text: "kept".to_owned(), ..Work::default() };
         let (status, _, body) = http(node.ingress_address(), version, request, framed(&work)).await;
         assert_eq!(status, StatusCode::OK);
-        assert_eq!(web_answer::<Done>(&body).text, "kept");
+        assert_eq!(web_response::<Done>(&body).text, "kept");
     }
 }
 
@@ -84,7 +84,7 @@ async fn a_page_may_call_if_its_origin_is_allowed() {
 
     let request = post("application/grpc-web+proto").header(header::ORIGIN, "https://shop.example");
     let (_, headers, body) = http(fixture.address(), Version::HTTP_11, request, framed(&ask(Deed::Unspecified))).await;
-    assert_web_answer(&body);
+    assert_web_response(&body);
     assert_eq!(headers[header::ACCESS_CONTROL_ALLOW_ORIGIN], "https://shop.example");
     let exposed = headers[header::ACCESS_CONTROL_EXPOSE_HEADERS].to_str().unwrap();
     for key in ["grpc-status", "grpc-message", "outpost-outcome", "outpost-reason"] {

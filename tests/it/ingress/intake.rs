@@ -25,18 +25,18 @@ async fn compressed_requests_of_all_doors_share_one_bound() {
     let stranger = Stranger::connect(fixture.address()).await;
     let binary = compressed(&hanging(LARGE).encode_to_vec());
     let json = compressed(format!(r#"{{"deed":"DEED_HANG","text":"{}"}}"#, "a".repeat(LARGE)).as_bytes());
-    let doors = [
-        ([GRPC, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 no-room"),
-        ([WEB, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 no-room"),
-        ([PROTO, ("content-encoding", "zstd")], binary, "429 no-room"),
-        ([JSON, ("content-encoding", "zstd")], json, "429 no-room"),
+    let protocols = [
+        ([GRPC, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 request-buffer-full"),
+        ([WEB, ("grpc-encoding", "zstd")], envelope(1, &binary), "8 request-buffer-full"),
+        ([PROTO, ("content-encoding", "zstd")], binary, "429 request-buffer-full"),
+        ([JSON, ("content-encoding", "zstd")], json, "429 request-buffer-full"),
     ];
     let mut running = Vec::new();
-    for (headers, body, _) in &doors {
+    for (headers, body, _) in &protocols {
         running.push(stranger.send(UNARY, headers, body.clone()).await);
     }
     fixture.seen.running(4).await;
-    for (headers, body, verdict) in doors {
+    for (headers, body, verdict) in protocols {
         assert_eq!(stranger.call(UNARY, &headers, body).await.verdict(), verdict, "{headers:?}");
     }
     fixture.client().unary(ask(Deed::Unspecified)).await.expect("a small call has room");
@@ -55,7 +55,10 @@ async fn calls_of_other_nodes_count_against_the_bound_of_their_host() {
     for (bytes, calls) in [(30 << 10, 40), (LARGE, 6)] {
         let hanging = (0..calls).map(|_| handle.unary(hanging(bytes)).boxed());
         let (first, ..) = within("a refusal", futures_util::future::select_all(hanging)).await;
-        assert_eq!(crate::external::verdict(&first.unwrap_err()), (Code::ResourceExhausted, "no-room", "not-executed"));
+        assert_eq!(
+            crate::external::verdict(&first.unwrap_err()),
+            (Code::ResourceExhausted, "request-buffer-full", "not-executed")
+        );
     }
     kinds.seen.running(0).await;
 }
@@ -73,7 +76,7 @@ async fn unfinished_requests_yield_their_memory() {
     scrape::until(&fixture.node, "outpost_request_bytes", &[], |bytes| bytes >= 4.0 * LARGE as f64).await;
     let call = async || fixture.client().unary(sized(LARGE)).await.map_err(|status| status.to_string());
     until("a large call to have room", call).await;
-    assert_eq!(unfinished.join_next().await.unwrap().unwrap().verdict(), "8 no-room");
+    assert_eq!(unfinished.join_next().await.unwrap().unwrap().verdict(), "8 request-buffer-full");
 }
 
 #[tokio::test]
@@ -94,14 +97,15 @@ async fn a_client_that_reads_no_answers_loses_its_connection_to_others() {
 async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
     let patient = Fixture::new(&MEMORY).await;
     let stranger = Stranger::connect(patient.address()).await;
-    for (headers, verdict) in
-        [([GRPC, ("grpc-timeout", "50m")], "4 deadline"), ([JSON, ("connect-timeout-ms", "50")], "504 deadline")]
-    {
+    for (headers, verdict) in [
+        ([GRPC, ("grpc-timeout", "50m")], "4 deadline-exceeded"),
+        ([JSON, ("connect-timeout-ms", "50")], "504 deadline-exceeded"),
+    ] {
         assert_eq!(stranger.begin(UNARY, &headers).await.reply().await.verdict(), verdict);
     }
 
     let fixture = Fixture::new(&[("ingress.message_timeout", "500ms")]).await;
-    let (sender, mut answers) = open_call(&mut fixture.client()).await;
+    let (sender, mut responses) = open_call(&mut fixture.client()).await;
     let stranger = Stranger::connect(fixture.address()).await;
     let slow = async |line, header| {
         let mut exchange = stranger.begin(line, &[header]).await;
@@ -109,9 +113,9 @@ async fn the_deadline_and_the_time_limit_run_while_a_message_comes() {
         exchange.reply().await.verdict()
     };
     let verdicts = tokio::join!(slow(UNARY, GRPC), slow(UNARY, JSON), slow(UPLOAD, GRPC));
-    assert_eq!(<[String; 3]>::from(verdicts), ["4 slow-request", "504 slow-request", "4 slow-request"]);
+    assert_eq!(<[String; 3]>::from(verdicts), ["4 request-timeout", "504 request-timeout", "4 request-timeout"]);
     sender.send(ask(Deed::Unspecified)).await.unwrap();
-    answers.message().await.expect("a stream may pause between its messages");
+    responses.message().await.expect("a stream may pause between its messages");
 }
 
 #[tokio::test]
@@ -120,17 +124,17 @@ async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
     let good = framed(&ask(Deed::Unspecified));
     let too_large = framed(&sized(64 << 10));
     let zstd = ("grpc-encoding", "zstd");
-    for node in cluster.names() {
+    for node in cluster.node_names() {
         let stranger = Stranger::connect(cluster.node(&node).ingress_address()).await;
         for line in [UNARY, UPLOAD, "POST /kinds.v1.Kinds/Bidi"] {
             for (headers, body, verdict) in [
-                (&[GRPC][..], too_large.clone(), "8 too-large"),
-                (&[GRPC, zstd], envelope(1, &compressed(&too_large)), "8 too-large"),
-                (&[GRPC, zstd], envelope(1, b"no zstd"), "3 bad-request"),
-                (&[GRPC], envelope(1, b"x"), "13 no-encoding"),
+                (&[GRPC][..], too_large.clone(), "8 request-too-large"),
+                (&[GRPC, zstd], envelope(1, &compressed(&too_large)), "8 request-too-large"),
+                (&[GRPC, zstd], envelope(1, b"no zstd"), "3 invalid-request"),
+                (&[GRPC], envelope(1, b"x"), "13 missing-encoding"),
                 (&[GRPC, ("grpc-encoding", "br")], good.clone(), "12 unknown-encoding"),
-                (&[GRPC], good[..good.len() - 1].to_vec(), "3 bad-request"),
-                (&[GRPC], b"{}".to_vec(), "3 bad-request"),
+                (&[GRPC], good[..good.len() - 1].to_vec(), "3 invalid-request"),
+                (&[GRPC], b"{}".to_vec(), "3 invalid-request"),
             ] {
                 let before = if line == UNARY { &[][..] } else { &good };
                 let reply = stranger.call(line, headers, [before, &body].concat()).await;
@@ -140,7 +144,7 @@ async fn a_fault_of_a_request_has_the_same_answer_at_each_node() {
         let late = stranger.call(UPLOAD, &[GRPC], [&good[..], b"x"].concat()).await;
         assert_eq!(late.field("outpost-outcome"), "unknown", "the module may have had the first message");
         for body in [Vec::new(), good.repeat(2)] {
-            assert_eq!(stranger.call(UNARY, &[GRPC], body).await.verdict(), "12 not-one-message");
+            assert_eq!(stranger.call(UNARY, &[GRPC], body).await.verdict(), "12 invalid-message-count");
         }
         for (body, text) in [(envelope(0, b"x"), "expected value"), (b"{\"text\":1}".to_vec(), "needs an envelope")] {
             let end = stranger.call(UPLOAD, &[STREAM], body).await.text();
@@ -160,7 +164,7 @@ async fn grpc_takes_only_posts_of_protobuf_to_plain_paths() {
         ("GET /kinds.v1.Kinds/Unary", "application/grpc-web", "405"),
         (UNARY, "application/grpc+json", "415"),
         (UNARY, "application/grpcx", "415"),
-        ("POST /kinds.v1.Kinds/Unary?text=a", "application/grpc", "12 not-a-method"),
+        ("POST /kinds.v1.Kinds/Unary?text=a", "application/grpc", "12 invalid-path"),
     ] {
         let reply = stranger.call(line, &[("content-type", content_type)], framed(&ask(Deed::Unspecified))).await;
         assert_eq!(reply.verdict(), verdict, "{line} as {content_type}");
@@ -183,13 +187,13 @@ async fn an_idle_stream_yields_the_room_of_its_large_message() {
     for _ in 0..2 {
         let call = async || {
             let asks = futures_util::StreamExt::chain(tokio_stream::iter([sized(LARGE)]), tokio_stream::pending());
-            let mut answers = fixture.client().bidi(asks).await.map_err(|status| status.to_string())?.into_inner();
-            answers.message().await.map(|_| answers).map_err(|status| status.to_string())
+            let mut responses = fixture.client().bidi(asks).await.map_err(|status| status.to_string())?.into_inner();
+            responses.message().await.map(|_| responses).map_err(|status| status.to_string())
         };
         open.push(until("another stream to have room", call).await);
     }
     within("the reset", idle.remove(1).response).await.expect_err("a stream without a reader is reset");
-    assert_eq!(idle.remove(0).reply().await.verdict(), "8 no-room");
+    assert_eq!(idle.remove(0).reply().await.verdict(), "8 request-buffer-full");
 }
 
 #[tokio::test]

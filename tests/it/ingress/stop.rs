@@ -7,7 +7,7 @@ async fn a_stop_waits_for_calls_and_admits_no_connection() {
     let fixture = Fixture::new(&[]).await;
     let address = fixture.address();
     let mut client = fixture.client();
-    let (tx, mut answers) = open_call(&mut client).await;
+    let (tx, mut responses) = open_call(&mut client).await;
     let mut stopping = JoinSet::new();
     stopping.spawn(fixture.node.stop());
     until("connections to be refused", async || match TcpStream::connect(address).await {
@@ -17,11 +17,11 @@ async fn a_stop_waits_for_calls_and_admits_no_connection() {
     .await;
     for _ in 0..3 {
         tx.send(ask(Deed::Unspecified)).await.unwrap();
-        assert_eq!(answers.message().await.expect("the call goes on").unwrap().text, "hello");
+        assert_eq!(responses.message().await.expect("the call goes on").unwrap().text, "hello");
     }
     assert!(stopping.try_join_next().is_none(), "the stop waits");
     drop(tx);
-    assert_eq!(answers.message().await.expect("the call ends well"), None);
+    assert_eq!(responses.message().await.expect("the call ends well"), None);
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
     assert_eq!(stopped, StopReport::default());
 }
@@ -32,7 +32,7 @@ async fn client_connected_before_stop_is_served_then_sent_goaway() {
     let fixture = Fixture::new(&[]).await;
     let address = fixture.address();
     let silent = TcpStream::connect(address).await.unwrap();
-    let (tx, mut answers) = open_call(&mut fixture.client()).await;
+    let (tx, mut responses) = open_call(&mut fixture.client()).await;
     let (mut told, _) = Raw::connect(address).await.unwrap();
     let mut stopping = JoinSet::new();
     stopping.spawn(fixture.node.stop());
@@ -44,11 +44,11 @@ async fn client_connected_before_stop_is_served_then_sent_goaway() {
     let (mut late, _) = within("the settings", Raw::begin(silent)).await.expect("it is served");
     late.send(&frame(kind::HEADERS, END_HEADERS, 1, &grpc_headers("/kinds.v1.Kinds/Unary"))).await.unwrap();
     late.send(&frame(kind::DATA, END_STREAM, 1, &framed(&ask(Deed::Unspecified)))).await.unwrap();
-    let answer = within("the answer", late.find(|frame| frame.kind == kind::DATA)).await.unwrap();
-    assert_eq!(Answer::decode(&answer.payload[5..]).unwrap().text, "hello");
+    let response = within("the answer", late.find(|frame| frame.kind == kind::DATA)).await.unwrap();
+    assert_eq!(Answer::decode(&response.payload[5..]).unwrap().text, "hello");
 
     drop(tx);
-    assert_eq!(answers.message().await.expect("the call ends well"), None);
+    assert_eq!(responses.message().await.expect("the call ends well"), None);
     drop((told, late));
     let stopped = within("the stop", stopping.join_next()).await.unwrap().unwrap();
     assert_eq!(stopped, StopReport::default());
@@ -102,11 +102,11 @@ async fn stopping_node_sends_whole_answer_to_a_slow_reader() {
     let proxy = Proxy::before(fixture.address()).await;
     let mut client = KindsClient::new(channel(proxy.address));
     let stop = async {
-        proxy.slow_answers(32 << 10).await;
+        proxy.slow_responses(32 << 10).await;
         fixture.node.stop().await
     };
-    let (answer, stopped) = within("the answer", async { tokio::join!(client.unary(sized(3 << 20)), stop) }).await;
-    assert_eq!(answer.map(|answer| answer.into_inner().payload.len()).unwrap(), 3 << 20);
+    let (response, stopped) = within("the answer", async { tokio::join!(client.unary(sized(3 << 20)), stop) }).await;
+    assert_eq!(response.map(|response| response.into_inner().payload.len()).unwrap(), 3 << 20);
     assert_eq!(stopped, StopReport::default());
 }
 
@@ -138,19 +138,19 @@ async fn calls_open_at_the_stop_timeout_are_cut_and_counted() {
         calls.spawn(async move { client.unary(ask(Deed::Hang)).await });
     }
     let mut client = fixture.client();
-    let (tx, mut answers) = open_call(&mut client).await;
+    let (tx, mut responses) = open_call(&mut client).await;
     fixture.seen.running(3).await;
     let stopped = within("the stop", fixture.node.stop()).await;
-    assert_eq!(stopped, StopReport { calls_cut: 3, ..StopReport::default() });
+    assert_eq!(stopped, StopReport { calls_cancelled: 3, ..StopReport::default() });
     let assert_told = |status: &Status| {
         assert_eq!(status.code(), Code::Unavailable, "{status:?}");
         assert_eq!(status.metadata().get("outpost-outcome").unwrap(), "unknown");
-        assert_eq!(status.metadata().get("outpost-reason").unwrap(), "node-stops");
+        assert_eq!(status.metadata().get("outpost-reason").unwrap(), "node-stopping");
     };
     while let Some(call) = calls.join_next().await {
         assert_told(&call.unwrap().unwrap_err());
     }
-    let end = within("the stream's end", answers.message()).await;
+    let end = within("the stream's end", responses.message()).await;
     assert_told(&end.expect_err("a call that was cut did not end well"));
     fixture.seen.running(0).await;
     drop(tx);
@@ -199,7 +199,7 @@ async fn stop_waits_for_calls_of_a_module_named_outpost() {
     let _open = open_call(&mut client).await;
     assert_eq!(node.describe().node.unwrap().calls_in_flight, 1);
     let stopped = within("the stop", node.stop()).await;
-    assert_eq!(stopped, StopReport { calls_cut: 1, ..StopReport::default() });
+    assert_eq!(stopped, StopReport { calls_cancelled: 1, ..StopReport::default() });
 }
 
 #[tokio::test]
@@ -222,17 +222,17 @@ async fn both_health_checks_turn_while_the_port_still_serves() {
 
 #[tokio::test]
 async fn an_endless_stream_that_passes_through_does_not_hold_a_stop() {
-    let setup = nodes(2).set("node.stop_timeout", "1h").set("cluster.stream_grace", "50ms");
+    let setup = nodes(2).set("node.stop_timeout", "1h").set("cluster.stream_grace_period", "50ms");
     let mut cluster = setup.start(|| app(Obedient::default())).await;
     if cluster.host_of("kinds").await != "n1" {
         cluster.move_module("kinds", "n1").await;
     }
-    let (_sender, mut answers) = open_call(&mut KindsClient::new(cluster.client("n2"))).await;
+    let (_sender, mut responses) = open_call(&mut KindsClient::new(cluster.client("n2"))).await;
     let deaf = Stranger::deaf(cluster.node("n2").ingress_address()).await;
     let endless = framed(&Ask { count: 1, ..ask(Deed::Hang) });
     let mut unread = deaf.send("POST /kinds.v1.Kinds/ServerStream", &[GRPC], endless).await;
     let _head = within("the head of the answer", &mut unread.response).await.unwrap();
     assert_eq!(within("the stop", cluster.stop("n2")).await, StopReport::default());
-    let status = answers.message().await.unwrap_err();
-    assert_eq!(crate::external::verdict(&status), (Code::Unavailable, "node-stops", "unknown"));
+    let status = responses.message().await.unwrap_err();
+    assert_eq!(crate::external::verdict(&status), (Code::Unavailable, "node-stopping", "unknown"));
 }

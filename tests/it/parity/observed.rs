@@ -51,12 +51,12 @@ const OUTCOMES: [&str; 9] = [
 ];
 
 async fn call_in_each_way(fixture @ Fixture { kinds, layout, .. }: &Fixture, witnesses: &[Witness]) {
-    let answer = kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
+    let response = kinds.unary(ask(Deed::Unspecified).into_request()).await.unwrap();
     assert!(
-        answer.metadata().get_all("echo-seen").iter().eq(witnesses.iter().map(|it| it.0)),
-        "{layout:?}: {answer:?}"
+        response.metadata().get_all("echo-seen").iter().eq(witnesses.iter().map(|it| it.0)),
+        "{layout:?}: {response:?}"
     );
-    assert!(answer.get_ref().text.ends_with("extension"), "{layout:?}: a layer's extension reaches the module");
+    assert!(response.get_ref().text.ends_with("extension"), "{layout:?}: a layer's extension reaches the module");
     for (order, code) in [("refuse", Code::PermissionDenied), ("panic", Code::Internal)] {
         let mut request = ask(Deed::Hang).into_request();
         request.metadata_mut().insert("layer", order.parse().unwrap());
@@ -110,8 +110,8 @@ async fn interceptors_spans_and_figures_see_each_call_once() {
         );
 
         for flags in ["00", "03"] {
-            let answer = fixture.relay.unary(traced(ask(Deed::Unspecified), flags)).await.unwrap();
-            assert_eq!(answer.metadata().get("echo-trace").unwrap(), TRACE, "{layout:?}");
+            let response = fixture.relay.unary(traced(ask(Deed::Unspecified), flags)).await.unwrap();
+            assert_eq!(response.metadata().get("echo-trace").unwrap(), TRACE, "{layout:?}");
         }
         let Fixture { cluster, .. } = { fixture };
         stop(cluster).await;

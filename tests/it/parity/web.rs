@@ -14,7 +14,7 @@ use outpost_testkit::within;
 use outpost_tests::cluster::nodes;
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::web::{answer, ask, echoes, plain, router, send, socket, start};
+use crate::web::{ask, echoes, fetch_text, plain, router, send, socket, start};
 
 fn requests() -> Vec<Request> {
     let form =
@@ -53,7 +53,7 @@ async fn converse(at: SocketAddr, version: Version) {
     let first = send(at, by(version, plain("/visits")), &mut tasks).await;
     let cookie = first.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
     let second = ask("GET", "/visits").header("cookie", cookie).body(Body::empty()).unwrap();
-    assert!(answer(at, by(version, second)).await.ends_with(" 2"));
+    assert!(fetch_text(at, by(version, second)).await.ends_with(" 2"));
 
     let mut events = send(at, by(version, plain("/events")), &mut tasks).await;
     let event = within("an event", events.frame()).await.unwrap().unwrap();
@@ -77,14 +77,14 @@ async fn compare(register: fn(Module) -> Module) {
                 // By HTTP/2, only a node gives the router the form of HTTP/1.1.
                 let sees_form = ["/show", "/echo"].contains(&request.uri().path());
                 let same = by(if sees_form { Version::HTTP_11 } else { version }, same);
-                assert_eq!(answer(at, by(version, request)).await, answer(bare, same).await, "{asked}");
+                assert_eq!(fetch_text(at, by(version, request)).await, fetch_text(bare, same).await, "{asked}");
             }
         }
     }
     for at in addresses {
         let cookies = ask("GET", "/show").version(Version::HTTP_2).header("cookie", "a=b").header("cookie", "c=d");
-        assert!(answer(at, cookies.body(Body::empty()).unwrap()).await.contains(r#"["a=b; c=d"]"#));
-        assert!(answer(at, plain("/who")).await.ends_with("127.0.0.1 false"));
+        assert!(fetch_text(at, cookies.body(Body::empty()).unwrap()).await.contains(r#"["a=b; c=d"]"#));
+        assert!(fetch_text(at, plain("/who")).await.ends_with("127.0.0.1 false"));
     }
 }
 

@@ -198,7 +198,7 @@ struct Counter(Durable<u64>);
 #[tonic::async_trait]
 impl Extra for Counter {
     async fn count(&self, _: Request<Step>) -> Result<Response<Total>, Status> {
-        let count = self.0.change(|count| std::mem::replace(count, *count + 1) + 1).await?;
+        let count = self.0.update(|count| std::mem::replace(count, *count + 1) + 1).await?;
         Ok(Response::new(Total { count, label: String::new() }))
     }
 }
@@ -223,10 +223,10 @@ fn descriptors(release: Release) -> &'static [u8] {
         };
         text += &format!("{signature} returns (Total) {{ {options} }}\n");
     }
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("release.proto"), text).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("release.proto"), text).unwrap();
     let imports = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto");
-    let mut compiler = protox::Compiler::new([folder.path(), &imports]).unwrap();
+    let mut compiler = protox::Compiler::new([dir.path(), &imports]).unwrap();
     compiler.include_imports(true).open_file("release.proto").unwrap();
     compiler.encode_file_descriptor_set().leak()
 }

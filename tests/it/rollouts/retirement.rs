@@ -105,7 +105,7 @@ async fn reminder_of_a_removed_method_is_reported_and_fires_after_a_rollback() {
         let accounts: AccountHandle = cluster.handle("n1");
         let before = accounts.get(step("ada")).await.unwrap().get_ref().count;
         let is_reported = |view: &Cluster| {
-            let troubles = module(view, "accounts")?.troubles.join("\n");
+            let troubles = module(view, "accounts")?.runtime_problems.join("\n");
             let has_problem = troubles.contains("this version of the program has no method /rollout.v1.Account/Peek");
             if has_problem == (peek == Method::Absent) { Ok(()) } else { Err(troubles) }
         };

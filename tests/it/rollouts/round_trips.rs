@@ -31,7 +31,7 @@ struct Rollout {
 
 impl Rollout {
     async fn start(release: Release) -> Self {
-        let (cluster, shared) = start(nodes(NODES.len()).unset("cluster.lease"), release).await;
+        let (cluster, shared) = start(nodes(NODES.len()).unset("cluster.lease_duration"), release).await;
         let entry = Arc::new(RwLock::new((cluster.handle("n1"), cluster.handle("n1"))));
         let counts = Arc::new([const { AtomicU64::new(0) }; KEYS]);
         let mut rollout = Self { cluster, shared, entry, counts, callers: JoinSet::new() };

@@ -12,7 +12,7 @@ use crate::rollouts::Unserved;
 #[derive(Default)]
 struct Crowd {
     now: AtomicUsize,
-    most: AtomicUsize,
+    max: AtomicUsize,
 }
 
 /// The last shards wait for longer than `node.start_timeout`.
@@ -25,7 +25,7 @@ async fn few_shards_run_their_hooks_at_once_and_waiting_is_no_timeout() {
         ctx.on_activate(move |_| {
             let crowd = Arc::clone(&crowd);
             async move {
-                crowd.most.fetch_max(crowd.now.fetch_add(1, SeqCst) + 1, SeqCst);
+                crowd.max.fetch_max(crowd.now.fetch_add(1, SeqCst) + 1, SeqCst);
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 crowd.now.fetch_sub(1, SeqCst);
                 Ok::<_, BoxError>(())
@@ -36,7 +36,7 @@ async fn few_shards_run_their_hooks_at_once_and_waiting_is_no_timeout() {
     let setup = nodes(1).set("node.start_timeout", "1s");
     let cluster = setup.start(move || app(Module::new("counter", factory.clone()).sharded(Shards::default()))).await;
     at_rest(&cluster, "counter", |it| it.shards.len() == 256).await;
-    assert_eq!(crowd.most.load(SeqCst), 8);
+    assert_eq!(crowd.max.load(SeqCst), 8);
     let events = cluster.events("counter").await;
     assert!(events.iter().all(|(kind, _)| kind != "module-failed"), "{events:#?}");
 }

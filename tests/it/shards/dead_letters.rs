@@ -21,7 +21,7 @@ async fn dead(cluster: &TestCluster, count: u64) -> Vec<Delivery> {
 
 #[tokio::test]
 async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_attempt() {
-    let setup = with_store(2).set("delivery.attempts", "2").set("metrics.listen", "127.0.0.1:0");
+    let setup = with_store(2).set("delivery.max_attempts", "2").set("metrics.listen", "127.0.0.1:0");
     let (mut cluster, counters, rig) = start(setup, PLAIN, Module::durable).await;
     rig.refusals.store(1, SeqCst);
     counters.add(reminded(add("eve", 1))).await.unwrap();
@@ -54,7 +54,7 @@ async fn reminder_outlives_any_error_and_waits_for_an_operator_after_its_last_at
 async fn reminders_that_panic_restart_nothing_and_fire_on_no_half_change() {
     let cases: [Register; 2] = [Module::durable, |it| it];
     for register in cases {
-        let (cluster, counters, _) = start(nodes(1).set("delivery.attempts", "3"), PLAIN, register).await;
+        let (cluster, counters, _) = start(nodes(1).set("delivery.max_attempts", "3"), PLAIN, register).await;
         let epoch = at_rest(&cluster, "counter", |_| true).await.epoch;
         let panics = |key| Step { panics: true, ..add(key, 1) };
         join_all(["ada", "bob"].map(|key| counters.add(reminded(panics(key))))).await;

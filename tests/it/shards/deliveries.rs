@@ -1,6 +1,6 @@
 //! The attempts and the order of events, one-way calls and reminders.
 
-use outpost::{Sources, StateClass};
+use outpost::{ConfigSources, StateClass};
 use outpost_tests::script::{
     self, Stage, append, send,
     v1::{ActorHandle, Ending, Script, Via},
@@ -14,7 +14,7 @@ async fn start(setup: Setup) -> (TestCluster, ActorHandle, Arc<Stage>) {
     let stage = Arc::new(Stage::default());
     let shared = Arc::clone(&stage);
     let cluster = setup.start(move || app(script::durable(&shared))).await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     let actors = cluster.handle("n1");
     (cluster, actors, stage)
 }
@@ -39,7 +39,7 @@ async fn has_run(stage: &Stage, script: &Script, count: usize) {
 /// An old node returns UNIMPLEMENTED during a canary release.
 #[tokio::test]
 async fn missing_method_costs_no_attempt() {
-    let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "1")).await;
+    let (cluster, actors, stage) = start(nodes(1).set("delivery.max_attempts", "1")).await;
     let event = ending(Ending::Missing, append("bob", "event", Via::Event));
     let reminder = ending(Ending::Missing, append("ada", "reminder", Via::Reminder));
     actors.run(send("ada", vec![event.clone(), reminder.clone()])).await.unwrap();
@@ -52,7 +52,8 @@ async fn missing_method_costs_no_attempt() {
 
 /// Sends an event and a reminder that end like this, and checks that each is a dead letter after two runs.
 async fn uses_up_its_attempts(end: Ending) {
-    let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "2").set("delivery.timeout", "500ms")).await;
+    let (cluster, actors, stage) =
+        start(nodes(1).set("delivery.max_attempts", "2").set("delivery.timeout", "500ms")).await;
     stage.latch.shut(true);
     let event = ending(end, append("bob", "event", Via::Event));
     let reminder = ending(end, append("ada", "reminder", Via::Reminder));
@@ -78,7 +79,7 @@ async fn method_that_hangs_is_cancelled_at_the_timeout() {
 #[tokio::test]
 async fn moves_during_a_slow_reminder_count_as_neither_attempts_nor_crashes() {
     let (cluster, actors, stage) =
-        start(with_store(2).set("delivery.attempts", "1").set("cluster.seal_timeout", "2s")).await;
+        start(with_store(2).set("delivery.max_attempts", "1").set("cluster.seal_timeout", "2s")).await;
     cluster.move_module("actor", "n1").await;
     stage.latch.shut(true);
     let slow = ending(Ending::Wait, append("ada", "slow", Via::Reminder));
@@ -88,7 +89,7 @@ async fn moves_during_a_slow_reminder_count_as_neither_attempts_nor_crashes() {
         cluster.move_module("actor", node).await;
     }
     stage.latch.shut(false);
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(log_of(&cluster, "ada").await, ["slow"]);
 }
 
@@ -103,7 +104,7 @@ async fn discarded_calls_behind_a_running_one_never_start() {
     let filter = DeliveryFilter { name: "/script.v1.Actor/Run".to_owned(), ..DeliveryFilter::default() };
     assert_eq!(change_deliveries(&cluster, "actor", Action::DiscardPending, filter).await, 2);
     stage.latch.shut(false);
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(stage.runs(&second), 0);
     assert_eq!(log_of(&cluster, "bob").await, [""; 0]);
 }
@@ -123,14 +124,14 @@ async fn discard_skips_one_firing_of_a_periodic_reminder() {
 
 #[tokio::test]
 async fn retry_by_an_operator_runs_a_dedupe_receiver_again() {
-    let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "2")).await;
+    let (cluster, actors, stage) = start(nodes(1).set("delivery.max_attempts", "2")).await;
     let call = ending(Ending::Error, append("bob", "call", Via::DedupeCall));
     actors.run(send("ada", vec![call.clone()])).await.unwrap();
     listed(&cluster, "actor", |list| list.deliveries.iter().any(|it| it.is_dead_letter)).await;
     assert_eq!(stage.runs(&call), 2);
     stage.is_healed.store(true, SeqCst);
     assert_eq!(change_deliveries(&cluster, "actor", Action::Retry, DeliveryFilter::default()).await, 1);
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!(log_of(&cluster, "bob").await, ["call"]);
 }
 
@@ -144,7 +145,7 @@ async fn order_between_two_keys_holds_across_methods() {
         let sends = LABELS.into_iter().zip(ways).map(|(label, via)| append(key, label, via)).collect();
         actors.run(send(&format!("sender-{key}"), sends)).await.unwrap();
     }
-    cluster.idle().await;
+    cluster.wait_idle().await;
     for key in &keys {
         assert_eq!(log_of(&cluster, key).await, LABELS, "key {key}");
     }
@@ -184,7 +185,7 @@ async fn calls_from_one_entity_to_many_run_concurrently() {
 
 #[tokio::test]
 async fn periodic_reminder_continues_with_its_next_period_after_its_last_attempt() {
-    let (cluster, actors, stage) = start(nodes(1).set("delivery.attempts", "2")).await;
+    let (cluster, actors, stage) = start(nodes(1).set("delivery.max_attempts", "2")).await;
     let hourly = Script { every_ms: 3_600_000, ..ending(Ending::Error, append("ada", "tick", Via::Reminder)) };
     actors.run(send("ada", vec![hourly.clone()])).await.unwrap();
     for runs in [2, 4] {
@@ -197,12 +198,12 @@ async fn periodic_reminder_continues_with_its_next_period_after_its_last_attempt
     stage.is_healed.store(true, SeqCst);
     cluster.advance(HOUR).await;
     assert_eq!(log_of(&cluster, "ada").await, ["tick"]);
-    at_rest(&cluster, "actor", |it| it.troubles.is_empty()).await;
+    at_rest(&cluster, "actor", |it| it.runtime_problems.is_empty()).await;
 }
 
 #[tokio::test]
 async fn checkpointed_module_cannot_subscribe() {
     let actor = script::in_memory(&Arc::default()).state(StateClass::Checkpointed { every: HOUR });
-    let error = app(actor).start(&Sources::on_free_ports()).await.unwrap_err().to_string();
+    let error = app(actor).start(&ConfigSources::on_free_ports()).await.unwrap_err().to_string();
     assert!(error.contains("checkpointed") && error.contains("subscri"), "{error}");
 }

@@ -27,22 +27,25 @@ impl Engine {
 
     fn url(&self) -> String {
         match self {
-            Self::Sqlite(folder) => format!("sqlite:{}/store.db", folder.path().display()),
+            Self::Sqlite(dir) => format!("sqlite:{}/store.db", dir.path().display()),
             Self::Postgres(server) => server.url(),
         }
     }
 
     fn nodes(&self, count: usize) -> Setup {
-        nodes(count).set("store.url", &self.url()).set("cluster.lease", "2s").set("metrics.listen", "127.0.0.1:0")
+        nodes(count)
+            .set("store.url", &self.url())
+            .set("cluster.lease_duration", "2s")
+            .set("metrics.listen", "127.0.0.1:0")
     }
 
     /// Runs statements as one transaction. Returns the rows of a single query, with `|` between their columns.
     async fn sql(&self, statements: &str) -> Vec<String> {
-        let folder = match self {
-            Self::Sqlite(folder) => folder,
+        let dir = match self {
+            Self::Sqlite(dir) => dir,
             Self::Postgres(server) => return server.sql(statements).await,
         };
-        let sql = rusqlite::Connection::open(folder.path().join("store.db")).unwrap();
+        let sql = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
         if !statements.starts_with("SELECT") {
             sql.execute_batch(&format!("BEGIN IMMEDIATE; {statements}; COMMIT")).unwrap();
             return Vec::new();
@@ -96,7 +99,7 @@ macro_rules! on_both_engines {
 use on_both_engines;
 
 on_both_engines!(
-    crash_loses_no_change_and_no_answer,
+    crash_loses_no_change_and_no_response,
     changes_share_batches_and_a_refused_one_fails_alone,
     restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts,
     sleeping_reminders_wait_in_the_store_and_fire_once,
@@ -114,7 +117,7 @@ async fn page(cluster: &TestCluster) -> Vec<StoredEntity> {
 }
 
 /// INV-12.
-async fn crash_loses_no_change_and_no_answer(engine: Engine) {
+async fn crash_loses_no_change_and_no_response(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(2), PLAIN, DURABLE).await;
     cluster.move_module("counter", "n2").await;
     let once = async |step, id: &str| counters.add_once(with_id(step, id)).await.unwrap().get_ref().value;
@@ -144,7 +147,7 @@ async fn changes_share_batches_and_a_refused_one_fails_alone(engine: Engine) {
     let added = join_all((0..64).map(|amount| counters.add(add(&format!("key-{amount}"), amount)))).await;
     let failed: Vec<_> =
         (0..).zip(&added).filter_map(|(amount, it)| Some((amount, told(it.as_ref().err()?)))).collect();
-    assert_eq!(failed, [(13, "unknown not-saved".to_owned())]);
+    assert_eq!(failed, [(13, "unknown commit-unconfirmed".to_owned())]);
     shown(&cluster, "unlucky").await;
     assert_eq!([value(&counters, "key-13").await, value(&counters, "key-14").await], [0, 14]);
     let metrics = scrape(cluster.node("n1")).await;
@@ -156,8 +159,9 @@ async fn changes_share_batches_and_a_refused_one_fails_alone(engine: Engine) {
 async fn restore_is_noticed_by_a_node_that_runs_and_by_one_that_starts(engine: Engine) {
     let (mut cluster, counters, _) = start(engine.nodes(1), PLAIN, DURABLE).await;
     let loss_after = async |cluster: &TestCluster, at_ms: u64| {
-        let loss =
-            |view: &_| module(view, "counter")?.lost.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new);
+        let loss = |view: &_| {
+            module(view, "counter")?.state_loss.clone().filter(|it| it.at_ms > at_ms).ok_or_else(String::new)
+        };
         let loss = cluster.wait_until("the loss", loss).await;
         assert!(loss.text.contains("has lost commits that it had confirmed"), "{loss:?}");
         loss.at_ms
@@ -233,7 +237,7 @@ async fn older_program_refuses_a_newer_state_and_a_newer_one_upgrades_an_older(e
     join_all(["ada", "bob"].map(|key| old.add(add(key, 5)))).await;
     assert_eq!(restart(true).await.add(add("ada", 1)).await.unwrap().get_ref().value, 500);
     let old = restart(false).await;
-    assert_eq!(told(&old.add(add("ada", 1)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(told(&old.add(add("ada", 1)).await.unwrap_err()), "not-executed load-failed");
     assert_eq!(value(&old, "bob").await, 5);
     shown(&cluster, "its state has version 2, and this program knows only up to 1").await;
     assert_eq!(engine.sql("SELECT version, state FROM outpost_entities ORDER BY version").await, ["1|5", "2|501"]);
@@ -248,10 +252,10 @@ async fn export_of_the_default_store_is_imported_after_an_adoption(engine: Engin
     cluster.add("n2").await;
     let explain = ExplainRequest { module: "counter".to_owned() };
     let verdict = cluster.any_admin().explain(explain).await.unwrap().into_inner().nodes.pop().unwrap();
-    let refusal = cluster.begin_move("counter/0", "n2").await.unwrap_err();
+    let refusal = cluster.start_move("counter/0", "n2").await.unwrap_err();
     assert!(!verdict.eligible && refusal.message().contains(&verdict.reason), "{verdict:?} {refusal}");
-    let id = verdict.reason.split("`outpost adopt --store ").nth(1).unwrap().trim_end_matches('`').to_owned();
-    cluster.any_admin().adopt_store(AdoptStoreRequest { id, by: String::new() }).await.unwrap();
+    let id = verdict.reason.split("`outpost cluster adopt-store ").nth(1).unwrap().trim_end_matches('`').to_owned();
+    cluster.any_admin().adopt_store(AdoptStoreRequest { id, author: String::new() }).await.unwrap();
     at_rest(&cluster, "counter", |it| it.shards_on("n2").count() == 4).await;
     cluster.stop("n1").await;
 
@@ -272,9 +276,9 @@ async fn store_that_is_away_fails_calls_clearly_and_comes_back_by_itself() {
     counters.add(add("ada", 1)).await.unwrap();
     counters.add(add("bob", 1)).await.unwrap();
     cluster.store().fail();
-    assert_eq!(told(&counters.add(add("ada", 10)).await.unwrap_err()), "unknown not-saved");
-    assert_eq!(told(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed not-loaded");
-    assert_eq!(told(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(told(&counters.add(add("ada", 10)).await.unwrap_err()), "unknown commit-unconfirmed");
+    assert_eq!(told(&counters.add(add("bob", 10)).await.unwrap_err()), "not-executed load-failed");
+    assert_eq!(told(&counters.get(add("new", 0)).await.unwrap_err()), "not-executed load-failed");
     assert_eq!(value(&counters, "bob").await, 1, "what is in memory is committed");
     shown(&cluster, "is unreachable: the test has taken it down").await;
     cluster.store().heal();
@@ -301,15 +305,15 @@ async fn no_read_shows_a_change_before_its_commit() {
 #[tokio::test]
 async fn deleted_file_is_no_empty_store() {
     let engine = Engine::sqlite();
-    let (cluster, counters, _) = start(engine.nodes(1).set("cluster.call_wait", "200ms"), PLAIN, DURABLE).await;
+    let (cluster, counters, _) = start(engine.nodes(1).set("cluster.max_call_wait", "200ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
-    let Engine::Sqlite(folder) = &engine else { return };
-    std::fs::remove_dir_all(folder).unwrap();
+    let Engine::Sqlite(dir) = &engine else { return };
+    std::fs::remove_dir_all(dir).unwrap();
     counters.add(add("ada", 1)).await.unwrap_err();
     counters.get(add("ada", 0)).await.unwrap_err();
     let remedy = |view: &_| {
         let problems = module(view, "counter")?.problems.join("\n");
-        if problems.contains("outpost adopt --store") { Ok(()) } else { Err(problems) }
+        if problems.contains("outpost cluster adopt-store") { Ok(()) } else { Err(problems) }
     };
     cluster.wait_until("the remedy", remedy).await;
 }
@@ -320,8 +324,8 @@ async fn nothing_is_acknowledged_into_a_deleted_log_and_its_commits_are_rescued(
     let engine = Engine::sqlite();
     let (mut cluster, counters, _) = start(engine.nodes(1).set("store.timeout", "300ms"), PLAIN, DURABLE).await;
     counters.add(add("ada", 1)).await.unwrap();
-    let Engine::Sqlite(folder) = &engine else { return };
-    std::fs::remove_file(folder.path().join("store.db-wal")).unwrap();
+    let Engine::Sqlite(dir) = &engine else { return };
+    std::fs::remove_file(dir.path().join("store.db-wal")).unwrap();
     counters.add(add("ada", 10)).await.unwrap_err();
     shown(&cluster, "store.db-wal was deleted or replaced; stop all nodes").await;
     cluster.kill("n1");
@@ -338,7 +342,8 @@ async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
     cluster.restart("n1").await;
     let remedy = |view: &_| {
         let counter = module(view, "counter")?;
-        let is_told = counter.state != "serving" && counter.problems.join("\n").contains("outpost adopt --store other");
+        let is_told =
+            counter.state != "serving" && counter.problems.join("\n").contains("outpost cluster adopt-store other");
         if is_told { Ok(()) } else { Err(format!("{counter:?}")) }
     };
     cluster.wait_until("the remedy", remedy).await;
@@ -347,7 +352,7 @@ async fn lone_node_that_starts_on_another_store_does_not_look_healthy() {
 #[tokio::test]
 async fn factory_that_uses_a_durable_value_is_told_where_to_do_that() {
     let new = |limit: outpost::Durable<i64>| async move { limit.read(|_| outpost::testing::Nothing).await };
-    let sources = outpost::Sources::on_free_ports().set("store.url", "sqlite::memory:");
+    let sources = outpost::ConfigSources::on_free_ports().set("store.url", "sqlite::memory:");
     let error = app(Module::new("counter", new)).start(&sources).await.unwrap_err().to_string();
     assert!(error.contains("use it in `Context::on_activate`"), "{error}");
 }
@@ -363,7 +368,7 @@ async fn registration_that_does_not_fit_its_state_fails_the_start() {
         (value().state(StateClass::Ephemeral), "so the module is durable"),
         (value().sharded(Shards::new(2)), "take a `DurableMap`"),
     ] {
-        let error = app(module).start(&outpost::Sources::on_free_ports()).await.unwrap_err().to_string();
+        let error = app(module).start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 }

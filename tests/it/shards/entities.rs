@@ -21,7 +21,10 @@ async fn reads_run_together_and_a_write_runs_alone() {
     assert_eq!(rig.calls.arrivals(), 2, "the third read waits behind the write");
     counters.add(add("bob", 1)).await.unwrap();
     rig.calls.shut(false);
-    assert_eq!(calls.await.into_iter().map(|answer| answer.unwrap().get_ref().value).collect::<Vec<_>>(), [0, 0, 0, 1]);
+    assert_eq!(
+        calls.await.into_iter().map(|response| response.unwrap().get_ref().value).collect::<Vec<_>>(),
+        [0, 0, 0, 1]
+    );
 }
 
 #[tokio::test]
@@ -32,10 +35,10 @@ async fn circle_is_refused_at_once_over_nodes_and_threads() {
     for budget in ["", "[module.counter]\nthreads = 1"] {
         cluster.try_apply(budget).await.unwrap();
         for other in ["bob", "eve", "ian", "joe", "kim", "lee"] {
-            let circle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
+            let cycle = format!(r#"keyed.v1.Counter "ada" -> keyed.v1.Counter "{other}" -> keyed.v1.Counter "ada""#);
             let step = calling("ada", calling(other, add("ada", 1)));
-            refused(within("a refusal", counters.add(step.clone())).await, Code::FailedPrecondition, &circle);
-            refused(within("a refusal", counters.add_once(step)).await, Code::FailedPrecondition, &circle);
+            refused(within("a refusal", counters.add(step.clone())).await, Code::FailedPrecondition, &cycle);
+            refused(within("a refusal", counters.add_once(step)).await, Code::FailedPrecondition, &cycle);
             counters.add(calling("ada", calling(other, add("zoe", 1)))).await.unwrap();
         }
     }
@@ -57,7 +60,7 @@ async fn calls_that_hold_what_the_other_needs_end_without_a_deadline() {
 
 #[tokio::test]
 async fn least_recently_used_leave_memory_and_one_in_use_stays() {
-    let (cluster, counters, rig) = start(with_store(1), |it| it.memory(4000), Module::durable).await;
+    let (cluster, counters, rig) = start(with_store(1), |it| it.memory_limit(4000), Module::durable).await;
     rig.calls.shut(true);
     let (busy, ()) = tokio::join!(counters.add(waiting(add("busy", 1))), async {
         rig.calls.reached(1).await;
@@ -78,7 +81,7 @@ async fn least_recently_used_leave_memory_and_one_in_use_stays() {
 /// INV-11 for entities.
 #[tokio::test]
 async fn full_shard_refuses_new_keys_and_drops_nothing() {
-    let (_cluster, counters, _) = start(nodes(1), |it| it.memory(4000), |it| it).await;
+    let (_cluster, counters, _) = start(nodes(1), |it| it.memory_limit(4000), |it| it).await;
     for stranger in 100..200 {
         assert_eq!(value(&counters, &stranger.to_string()).await, 0, "a read leaves nothing behind");
     }
@@ -86,7 +89,7 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
     while kept < 30 && counters.add(add(&kept.to_string(), 1)).await.is_ok() {
         kept += 1;
     }
-    refused(counters.add(add("ada", 1)).await, Code::ResourceExhausted, "`Entities::memory`");
+    refused(counters.add(add("ada", 1)).await, Code::ResourceExhausted, "`Entities::memory_limit`");
     for key in 0..kept {
         assert_eq!(counters.add(Step { deletes: true, ..add(&key.to_string(), 0) }).await.unwrap().get_ref().value, 1);
     }
@@ -97,7 +100,7 @@ async fn full_shard_refuses_new_keys_and_drops_nothing() {
 async fn idle_entity_ends() {
     let cases: [(Register, i64); 2] = [(Module::durable, 3), (|it| it, 0)];
     for (register, left) in cases {
-        let (cluster, counters, _) = start(nodes(1), |it| it.idle(Duration::from_millis(40)), register).await;
+        let (cluster, counters, _) = start(nodes(1), |it| it.idle_timeout(Duration::from_millis(40)), register).await;
         counters.add(add("ada", 3)).await.unwrap();
         evicted_to(&cluster, 0).await;
         assert_eq!(value(&counters, "ada").await, left);
@@ -136,7 +139,8 @@ async fn entities_load_lazily_after_a_crash_and_few_at_once() {
 
 #[tokio::test]
 async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
-    let (mut cluster, counters, _) = start(nodes(1), |it| it.memory(4000), |it| it.sharded(Shards::new(16))).await;
+    let (mut cluster, counters, _) =
+        start(nodes(1), |it| it.memory_limit(4000), |it| it.sharded(Shards::new(16))).await;
     // An entity takes more than 100 bytes.
     let fill = async |prefix: &str| {
         let mut kept = 0;
@@ -148,7 +152,7 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
     let kept = fill("a").await;
     assert!((10..=40).contains(&kept), "{kept}");
     for key in 0..50 {
-        refused(counters.add(add(&format!("b{key}"), 1)).await, Code::ResourceExhausted, "`Entities::memory`");
+        refused(counters.add(add(&format!("b{key}"), 1)).await, Code::ResourceExhausted, "`Entities::memory_limit`");
     }
     cluster.add("n2").await;
     let shard = counters.add(add("a0", 0)).await.unwrap().into_inner().shard;
@@ -168,7 +172,8 @@ async fn memory_is_one_limit_for_the_shards_of_a_node_and_a_move_frees_it() {
 
 #[tokio::test]
 async fn shards_of_a_full_node_evict_durable_entities() {
-    let (cluster, counters, _) = start(nodes(1), |it| it.memory(8000), |it| it.sharded(Shards::new(8)).durable()).await;
+    let (cluster, counters, _) =
+        start(nodes(1), |it| it.memory_limit(8000), |it| it.sharded(Shards::new(8)).durable()).await;
     for key in 0..160 {
         counters.add(add(&key.to_string(), 1)).await.unwrap();
     }

@@ -26,7 +26,7 @@ async fn start(setup: Setup) -> TestCluster {
 
 #[tokio::test]
 async fn shards_of_a_crashed_node_leave_the_node_where_their_start_hangs() {
-    let mut cluster = start(nodes(3).set("cluster.lease", "2s")).await;
+    let mut cluster = start(nodes(3).set("cluster.lease_duration", "2s")).await;
     cluster.move_module("counter", "n2").await;
     cluster.kill("n2");
     at_rest(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
@@ -42,7 +42,7 @@ async fn stopping_node_hands_its_shards_to_the_node_that_starts_them() {
     }
     cluster.stop("n2").await;
     let counter = at_rest(&cluster, "counter", |it| it.shards_on("n1").count() == 6).await;
-    assert_eq!(counter.lost, None);
+    assert_eq!(counter.state_loss, None);
     for key in 0..20 {
         assert_eq!(value(&counters, &key.to_string()).await, 1);
     }
@@ -61,7 +61,7 @@ async fn fail_over(delay: fn(usize) -> Duration) -> usize {
             Ok::<_, BoxError>(Nothing)
         }
     };
-    let setup = nodes(5).voters(1).set("cluster.lease", "2s");
+    let setup = nodes(5).voters(1).set("cluster.lease_duration", "2s");
     let mut cluster = setup.start(move || app(Module::new("model", factory.clone()).stateless())).await;
     cluster.move_module("model", "n2").await;
     crashed.send_replace(true);

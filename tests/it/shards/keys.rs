@@ -31,23 +31,23 @@ async fn two_nodes() -> (TestCluster, ClusterModule) {
 async fn every_path_finds_the_same_shard() {
     let (cluster, placed) = two_nodes().await;
     for id in [0, -1, 5, 77, i64::MIN] {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for node in ["n1", "n2"] {
             let handle = cluster.handle::<VisitsHandle>(node);
             let mut client = VisitsClient::new(cluster.client(node));
-            answers.push(handle.visit(guest(id, 0)).await);
-            answers.push(handle.upload(stream::iter([guest(id, 0)])).await);
-            answers.push(VisitsClient::new(cluster.node(node).channel()).visit(guest(id, 0)).await);
-            answers.push(client.visit(guest(id, 0)).await);
-            answers.push(client.visit(guest(id, 200_000)).await);
-            answers.push(client.clone().send_compressed(Gzip).visit(guest(id, 1000)).await);
-            answers.push(client.send_compressed(Zstd).upload(stream::iter([guest(id, 1000)])).await);
+            responses.push(handle.visit(guest(id, 0)).await);
+            responses.push(handle.upload(stream::iter([guest(id, 0)])).await);
+            responses.push(VisitsClient::new(cluster.node(node).channel()).visit(guest(id, 0)).await);
+            responses.push(client.visit(guest(id, 0)).await);
+            responses.push(client.visit(guest(id, 200_000)).await);
+            responses.push(client.clone().send_compressed(Gzip).visit(guest(id, 1000)).await);
+            responses.push(client.send_compressed(Zstd).upload(stream::iter([guest(id, 1000)])).await);
             let followed = handle.follow(Owner { id }).await.unwrap().into_inner().message().await;
-            assert_eq!(followed.unwrap().unwrap().value, answers.len() as i64);
+            assert_eq!(followed.unwrap().unwrap().value, responses.len() as i64);
         }
-        for (count, answer) in (1..).zip(answers) {
-            let answer = answer.unwrap().into_inner();
-            assert_eq!((answer.value, &answer.shard), (count, &placed.shard_of(&id).name));
+        for (count, response) in (1..).zip(responses) {
+            let response = response.unwrap().into_inner();
+            assert_eq!((response.value, &response.shard), (count, &placed.shard_of(&id).name));
         }
     }
     let upload =

@@ -140,9 +140,13 @@ async fn adoption_takes_all_shards_of_the_other_cluster_even_from_a_frozen_owner
         async { Ok::<_, BoxError>(KindsServer::new(Obedient::default())) }
     };
     let cluster = nodes(1).start(move || app(Module::new("counter", factory.clone()).state(StateClass::Durable))).await;
-    let advice = |view: &_| advised(&module(view, "counter")?.troubles).ok_or_else(String::new);
+    let advice = |view: &_| advised(&module(view, "counter")?.runtime_problems).ok_or_else(String::new);
     let from = cluster.wait_until("the advice", advice).await;
-    cluster.any_admin().adopt(AdoptRequest { module: "counter".to_owned(), from, by: String::new() }).await.unwrap();
+    cluster
+        .any_admin()
+        .adopt(AdoptRequest { module: "counter".to_owned(), from, author: String::new() })
+        .await
+        .unwrap();
     healthy(&cluster).await;
     for refused in [database.write(&at("counter/7", 50), 50).await, database.raise(&at("counter/8", 99)).await] {
         assert!(matches!(refused.unwrap_err().downcast_ref(), Some(FenceError::OtherCluster { .. })));

@@ -13,7 +13,7 @@ const KEYS: usize = 40;
 
 /// Starts three nodes with a store that the program registers as sharded, or whole.
 async fn fleet(is_sharded: bool) -> Fleet {
-    let mut fleet = Fleet::of(PROGRAM, 3, &["cluster.lease=2s"]);
+    let mut fleet = Fleet::of(PROGRAM, 3, &["cluster.lease_duration=2s"]);
     for index in 0..3 {
         set_program(&mut fleet, index, is_sharded);
     }
@@ -56,7 +56,7 @@ async fn frozen_owner_loses_only_its_shards_and_never_answers_for_them() {
     let frozen = fleet.node(2).name.clone();
     fleet.freeze(2);
     let is_taken =
-        |it: &ClusterModule| it.state == "serving" && it.shards_on(&frozen).count() == 0 && it.lost.is_some();
+        |it: &ClusterModule| it.state == "serving" && it.shards_on(&frozen).count() == 0 && it.state_loss.is_some();
     fleet.until(0, "the take-over", START, |view| is_taken(&view.modules[0])).await;
     let client = StoreClient::new(fleet.node(2).channel());
     let read = async |key: usize| {
@@ -85,7 +85,7 @@ mod upgrade {
     }
 
     #[tokio::test]
-    #[ignore = "tests/upgrade.sh runs it"]
+    #[ignore = "tests/e2e/upgrade.sh runs it"]
     #[expect(clippy::print_stdout, reason = "the figure is for people")]
     async fn module_stays_whole_through_upgrade_and_rollback_and_splits_afterwards() {
         let mut fleet = fleet(false).await;

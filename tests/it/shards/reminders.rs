@@ -13,7 +13,7 @@ fn later(key: &str, after_ms: u64, every_ms: u64) -> Step {
 async fn reminders_follow_moves_and_splits_and_take_effect_once() {
     // Most durable entities are only in the store when their reminder is due.
     tokio::join!(
-        follow_moves_and_splits(|it| it.memory(8000), |it| it.sharded(Shards::new(1)).durable()),
+        follow_moves_and_splits(|it| it.memory_limit(8000), |it| it.sharded(Shards::new(1)).durable()),
         follow_moves_and_splits(PLAIN, |it| it.sharded(Shards::new(1))),
     );
 }

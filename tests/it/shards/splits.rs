@@ -48,8 +48,8 @@ async fn split_is_given_up_if_a_new_shard_does_not_start() {
 /// INV-11 for shards.
 #[tokio::test]
 async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
-    let folder = tempfile::tempdir().unwrap();
-    let setup = nodes(1).set("checkpoints.url", &format!("file://{}", folder.path().display()));
+    let dir = tempfile::tempdir().unwrap();
+    let setup = nodes(1).set("checkpoints.url", &format!("file://{}", dir.path().display()));
     let (mut cluster, counters, _) = start(setup, PLAIN, |it| {
         it.sharded(Shards::new(1)).state(StateClass::Checkpointed { every: Duration::from_secs(60) })
     })
@@ -58,14 +58,14 @@ async fn shard_without_a_checkpoint_restores_its_part_of_its_parents() {
     cluster.stop("n1").await;
     cluster.restart("n1").await;
     at_rest(&cluster, "counter", |_| true).await;
-    let root = folder.path().join(cluster.view_at("n1").await.id);
+    let root = dir.path().join(cluster.view_at("n1").await.id);
     // A file in the place of its folder keeps a shard from writing checkpoints.
     std::fs::write(root.join("counter.1"), "").unwrap();
     split(&cluster, "counter", 2).await.unwrap();
     cluster.kill("n1");
     std::fs::remove_file(root.join("counter.1")).unwrap();
     cluster.restart("n1").await;
-    let lost = at_rest(&cluster, "counter", |it| it.lost.is_some()).await.lost.unwrap().text;
+    let lost = at_rest(&cluster, "counter", |it| it.state_loss.is_some()).await.state_loss.unwrap().text;
     assert!(lost.starts_with("in 2 shards") && lost.contains("from a checkpoint"), "{lost}");
     for key in 0..20 {
         assert_eq!(value(&cluster.handle("n1"), &key.to_string()).await, 3);

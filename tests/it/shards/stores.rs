@@ -17,7 +17,7 @@ pub(crate) fn advised(troubles: &[String]) -> Option<String> {
 
 #[tokio::test]
 async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_restart() {
-    let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "cluster.call_wait=200ms"];
+    let alone = ["cluster.seeds=[]", "cluster.initial_voters=[]", "node.name=node-1", "cluster.max_call_wait=200ms"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 2, &[&alone[..], &["store.url=sqlite:wallets.db"]].concat());
     for index in 0..2 {
         fleet.node_mut(index).wrapper.extend(["env", "TEST_APP=wallets"].map(str::to_owned));
@@ -31,9 +31,9 @@ async fn second_process_in_one_folder_is_refused_and_the_first_goes_on_after_a_r
     let first = fleet.until(0, "the first", START, processes::all_served).await.id;
     assert_eq!(deposit(&fleet, 0, 100).await.unwrap(), 100);
     fleet.start(1);
-    let from = |view: &_| advised(&processes::module(view, "wallets")?.troubles);
+    let from = |view: &_| advised(&processes::module(view, "wallets")?.runtime_problems);
     fleet.until(1, "the advice", START, |view| from(view).as_ref() == Some(&first)).await;
-    assert_eq!(told(&deposit(&fleet, 1, 10).await.unwrap_err()), "not-executed nowhere");
+    assert_eq!(told(&deposit(&fleet, 1, 10).await.unwrap_err()), "not-executed no-host");
     fleet.kill(1).await;
     fleet.terminate(0);
     assert!(fleet.ended(0, START).await.success());
@@ -62,18 +62,18 @@ async fn other_cluster_is_refused_at_any_epoch_until_it_adopts_the_data() {
     let (first, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
     counters.add(add("ada", 100)).await.unwrap();
     let shared = Arc::clone(&rig);
-    let url = format!("sqlite:{}/store.db", first.folder().display());
-    let setup = nodes(1).set("store.url", &url).set("cluster.epochs_above", "1000");
+    let url = format!("sqlite:{}/store.db", first.dir().display());
+    let setup = nodes(1).set("store.url", &url).set("cluster.epoch_offset", "1000");
     let second = setup.start(move || app(counter(&shared, PLAIN).durable())).await;
-    let advice = |view: &_| advised(&module(view, "counter")?.troubles).ok_or_else(String::new);
+    let advice = |view: &_| advised(&module(view, "counter")?.runtime_problems).ok_or_else(String::new);
     let from = second.wait_until("the advice", advice).await;
     counters.add(add("ada", 1)).await.unwrap();
 
-    let request = AdoptRequest { module: "counter".to_owned(), from, by: String::new() };
+    let request = AdoptRequest { module: "counter".to_owned(), from, author: String::new() };
     second.any_admin().adopt(request).await.unwrap();
     healthy(&second).await;
     second.handle::<CounterHandle>("n1").add(add("ada", 10)).await.unwrap();
-    assert_eq!(told(&counters.add(add("ada", 1000)).await.unwrap_err()), "unknown not-saved");
+    assert_eq!(told(&counters.add(add("ada", 1000)).await.unwrap_err()), "unknown commit-unconfirmed");
     first.wait_until("the advice", advice).await;
     assert_eq!(stored(&first, "ada"), Some(111));
 }
@@ -100,7 +100,7 @@ async fn damaged_row_harms_only_its_key() {
     cluster.restart("n1").await;
     let counters = cluster.handle("n1");
     assert_eq!(value(&counters, "bob").await, 1);
-    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
     shown(&cluster, r#"entity "ada" are damaged"#).await;
     database(&cluster).execute(set_reminders, ["".as_bytes()]).unwrap();
     assert_eq!(value(&counters, "ada").await, 1);
@@ -110,7 +110,7 @@ async fn damaged_row_harms_only_its_key() {
 /// A method in memory may have had an effect elsewhere, so the node must not repeat it.
 #[tokio::test]
 async fn dedupe_doubles_no_effect_through_a_crash() {
-    let setup = nodes(2).set("cluster.lease", "2s").set("cluster.call_wait", "20s");
+    let setup = nodes(2).set("cluster.lease_duration", "2s").set("cluster.max_call_wait", "20s");
     let (mut cluster, _, rig) = start(setup, PLAIN, |it| it).await;
     cluster.move_module("counter", "n2").await;
     let mut client = CounterClient::new(cluster.client("n1"));
@@ -121,7 +121,7 @@ async fn dedupe_doubles_no_effect_through_a_crash() {
         rig.calls.deserted().await;
         rig.calls.shut(false);
     });
-    assert_eq!(told(&lost.unwrap_err()), "unknown broken");
+    assert_eq!(told(&lost.unwrap_err()), "unknown connection-lost");
     assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
 }
 
@@ -130,7 +130,10 @@ async fn error_of_a_save_is_not_the_response_of_a_call_id() {
     let (cluster, counters, rig) = start(with_store(1), PLAIN, Module::durable).await;
     let step = waiting(add("ada", 100));
     refuse_saves(&cluster, "true");
-    assert_eq!(told(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()), "unknown not-saved");
+    assert_eq!(
+        told(&counters.add_once(with_id(step.clone(), "once")).await.unwrap_err()),
+        "unknown commit-unconfirmed"
+    );
     assert_eq!(rig.calls.arrivals(), 1, "the node has run the call again");
     accept_saves(&cluster);
     assert_eq!(counters.add_once(with_id(step, "once")).await.unwrap().get_ref().value, 0);

@@ -56,7 +56,7 @@ impl Table {
         let shared = Arc::clone(&stage);
         let actor = if is_durable { script::durable } else { script::in_memory };
         let cluster = setup.start(move || app(actor(&shared))).await;
-        cluster.idle().await;
+        cluster.wait_idle().await;
         if is_durable {
             refuse_saves(&cluster, "NEW.state LIKE '%unsavable%'");
         }
@@ -100,7 +100,7 @@ impl Table {
             End::Err => refused(response, Code::FailedPrecondition, "the provider is down"),
             End::CommitAnyway => refused(response, Code::Unauthenticated, "wrong password"),
             End::Panic => assert_eq!(response.unwrap_err().code(), Code::Internal),
-            End::FailedCommit => assert_eq!(told(&response.unwrap_err()), "unknown not-saved"),
+            End::FailedCommit => assert_eq!(told(&response.unwrap_err()), "unknown commit-unconfirmed"),
             End::ForcedCut => assert_eq!(told(&response.unwrap_err()), "unknown moved"),
         }
     }
@@ -120,7 +120,7 @@ impl Table {
                 self.cluster.move_module("actor", "n2").await;
             }
         });
-        self.cluster.idle().await;
+        self.cluster.wait_idle().await;
         for (caller, subscription) in callers.iter().zip(subscriptions) {
             self.check_row(*caller, end, subscription).await;
         }
@@ -207,7 +207,7 @@ async fn map_beside_counters(register: Register) -> (TestCluster, DurableMap<i64
     };
     let program = move || app(Module::new("map", new.clone())).add(register(counter(&Arc::default(), PLAIN)));
     let cluster = with_store(1).set("store.timeout", "500ms").start(program).await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     let (map, outbox) = taken.borrow_and_update().clone().unwrap();
     (cluster, map, outbox)
 }
@@ -223,19 +223,19 @@ async fn change_of_a_map_commits_everything_or_nothing_and_a_rejection_reads_not
     ];
     for (amount, result) in rows {
         let is_ok = result.is_ok();
-        let changed = map.change_entity("ada", |sum| {
+        let changed = map.update_entity("ada", |sum| {
             **sum += amount;
             outbox.send(sum, CounterCall::add(&add("bob", amount)))?;
             result
         });
         assert_eq!(changed.await.is_ok(), is_ok);
     }
-    let rejected = map.try_change("ada", |sum| {
+    let rejected = map.try_update("ada", |sum| {
         *sum = 0;
         Err::<(), _>(Status::aborted("no"))
     });
     refused(rejected.await, Code::Aborted, "no");
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!([stored(&cluster, "ada"), stored(&cluster, "bob")], [Some(101); 2]);
     cluster.store().fail();
     assert_eq!(map.read("ada", |sum| *sum).await.unwrap(), 101);
@@ -246,6 +246,6 @@ async fn change_of_a_map_commits_everything_or_nothing_and_a_rejection_reads_not
 async fn one_way_call_to_a_checkpointed_module_is_refused() {
     let (_cluster, map, outbox) =
         map_beside_counters(|it| it.state(StateClass::Checkpointed { every: Duration::from_secs(60) })).await;
-    let sent = map.change_entity("ada", |sum| outbox.send(sum, CounterCall::add(&add("bob", 1))));
+    let sent = map.update_entity("ada", |sum| outbox.send(sum, CounterCall::add(&add("bob", 1))));
     refused(sent.await, Code::FailedPrecondition, "checkpointed");
 }

@@ -23,7 +23,7 @@ async fn caller_that_hangs_up_leaves_no_half_change_on_any_path() {
                 tokio::select! {
                     biased;
                     () = rig.calls.reached(rig.calls.arrivals() + 1) => {}
-                    answer = call => unreachable!("{answer:?}"),
+                    response = call => unreachable!("{response:?}"),
                 }
                 // This call takes the same way, so the host has heard of the first one's end by its answer.
                 counters.add(add("bob", 0)).await.unwrap();
@@ -43,7 +43,7 @@ async fn deadline_ends_the_wait_of_the_caller_and_not_the_calls_of_the_method() 
     rig.calls.shut(true);
     let mut request = tonic::Request::new(Step { then: Some(Box::new(add("bob", 1))), ..in_halves("ada") });
     request.set_timeout(Duration::from_millis(50));
-    assert_eq!(told(&counters.add(request).await.unwrap_err()), "unknown deadline");
+    assert_eq!(told(&counters.add(request).await.unwrap_err()), "unknown deadline-exceeded");
     // A call that still waits for its turn ends with its caller.
     assert!(counters.add(add("ada", 1000)).now_or_never().is_none());
     rig.calls.shut(false);
@@ -61,7 +61,7 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
         |index: usize| (0..).map(|key| key.to_string()).find(|key| *shards.shard_of(key) == shards.shards[index]);
     let keys = [key_of(0).unwrap(), key_of(1).unwrap()];
     rig.calls.shut(true);
-    let (answers, ()) = tokio::join!(join_all(keys.iter().map(|key| counters.add(in_halves(key)))), async {
+    let (responses, ()) = tokio::join!(join_all(keys.iter().map(|key| counters.add(in_halves(key)))), async {
         rig.calls.reached(2).await;
         cluster.try_apply("").await.unwrap();
         until("the end of a move", async || {
@@ -73,8 +73,8 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
         .await;
         rig.calls.shut(false);
     });
-    for answer in answers {
-        answer.unwrap();
+    for response in responses {
+        response.unwrap();
     }
     at_rest(&cluster, "counter", |it| shares(it) == [1, 1]).await;
     assert_eq!(join_all(keys.iter().map(|key| value(&counters, key))).await, [0, 0]);
@@ -83,7 +83,7 @@ async fn move_for_balance_is_given_up_for_a_slow_call() {
 /// INV-2 and INV-5.
 #[tokio::test]
 async fn errors_of_entities_tell_their_outcome_on_each_path() {
-    let tune: Tune = |it| it.max_wait(Duration::from_millis(20)).idle(Duration::from_millis(20));
+    let tune: Tune = |it| it.max_wait(Duration::from_millis(20)).idle_timeout(Duration::from_millis(20));
     let (cluster, counters, rig) = start(with_store(2), tune, Module::durable).await;
     counters.add(add("damaged", 1)).await.unwrap();
     evicted_to(&cluster, 0).await;
@@ -93,9 +93,9 @@ async fn errors_of_entities_tell_their_outcome_on_each_path() {
     tokio::select! { _ = counters.add(waiting(add("busy", 0))) => unreachable!(), () = rig.calls.reached(1) => {} }
     let cases = [
         (add("busy", 1), "not-executed entity-busy"),
-        (add("damaged", 1), "not-executed not-loaded"),
-        (add("huge", 1), "unknown not-saved"),
-        (add("", 1), "not-executed bad-key"),
+        (add("damaged", 1), "not-executed load-failed"),
+        (add("huge", 1), "unknown commit-unconfirmed"),
+        (add("", 1), "not-executed invalid-key"),
         // The method has run, and only hands the error on.
         (Step { then: Some(Box::new(add("busy", 1))), ..add("ada", 1) }, "- -"),
     ];

@@ -49,7 +49,7 @@ async fn contradiction_fails_the_start_and_names_what_to_remove() {
         (Module::external::<RelayHandle>("outside").replicated(2), "both `Module::external` and `.replicated(2)`"),
     ];
     for (module, part) in cases {
-        let error = App::new("app", "1").add(module).start(&Sources::on_free_ports()).await.unwrap_err();
+        let error = App::new("app", "1").add(module).start(&ConfigSources::on_free_ports()).await.unwrap_err();
         assert!(matches!(&error, StartError::Program(faults) if faults.len() == 1), "{error}");
         assert!(error.to_string().contains(part), "{error}");
     }

@@ -39,7 +39,7 @@ fn invalid_setting_value_is_named_with_its_place() {
     assert_says(&config_error(&file.sources()), &[&file.line(3), "`ingress.max_connections"]);
     let file = File::new("[node]\nstart_timeout = \"1s\n");
     assert_says(&config_error(&file.sources()), &[&file.line(2)]);
-    let absent = Sources { file: Some("/nowhere/absent.toml".into()), ..Sources::on_free_ports() };
+    let absent = ConfigSources { file: Some("/nowhere/absent.toml".into()), ..ConfigSources::on_free_ports() };
     assert_says(&config_error(&absent), &["/nowhere/absent.toml"]);
 }
 
@@ -55,7 +55,7 @@ fn default_applies_only_if_no_other_source_sets_the_key() {
         (flag("store.url", "sqlite:own.db"), "flag --set store.url".to_owned()),
     ] {
         let defaults = vec![("store.url".to_owned(), "sqlite:dev.db".to_owned())];
-        let settings = App::new("app", "1").settings(&Sources { defaults, ..sources }).unwrap();
+        let settings = App::new("app", "1").settings(&ConfigSources { defaults, ..sources }).unwrap();
         let url = settings.iter().find(|setting| setting.key == "store.url").unwrap();
         assert_eq!(url.origin.to_string(), expected);
     }
@@ -173,7 +173,7 @@ fn a_secret_is_never_shown() {
         format!("vault.tokn = \"{PASSWORD}\""),
     ] {
         let file = File::new(&format!("[modules.front-desk]\n{wrong}\n"));
-        let mut by_flag = Sources::on_free_ports();
+        let mut by_flag = ConfigSources::on_free_ports();
         let (key, value) = wrong.split_once(" = ").unwrap();
         by_flag = by_flag.set(&format!("modules.front-desk.{key}"), value);
         for sources in [file.sources(), by_flag] {

@@ -32,10 +32,10 @@ async fn each_part_of_a_budget_refuses_by_its_name_on_every_path() {
             let mut client = RelayClient::new(ward.client(node));
             assert_refused(&client.unary(ask("a long request")).await.unwrap_err(), "over-budget", &text);
         }
-        ward.neighbour_answers().await;
+        ward.neighbor_responds().await;
         ward.release();
         assert_eq!(running.join_all().await.remove(0).unwrap().number, 1);
-        ward.tree_shows("n1", |it| it.refused == 4 && it.queued == 0).await;
+        ward.tree_shows("n1", |it| it.rejected == 4 && it.queued == 0).await;
     }
 }
 
@@ -53,8 +53,8 @@ async fn queued_calls_follow_a_module_that_moves() {
     let queued = JoinSet::from_iter(["n1", "n2", "n1", "n2"].map(|node| ward.call(node, "")));
     ward.tree_shows("n1", |it| it.queued == 4).await;
     ward.move_module("patient", "n2").await;
-    let answers = within("the queued calls", queued.join_all()).await;
-    assert_eq!(answers.into_iter().map(|answer| answer.unwrap().number).sum::<i64>(), 1 + 2 + 3 + 4);
+    let responses = within("the queued calls", queued.join_all()).await;
+    assert_eq!(responses.into_iter().map(|response| response.unwrap().number).sum::<i64>(), 1 + 2 + 3 + 4);
 }
 
 /// The test has one shared thread, so it would hang if the module blocked that one.
@@ -72,7 +72,7 @@ async fn module_that_blocks_its_own_threads_delays_nobody_and_keeps_its_permit()
     blocked.spawn(async move { client.unary(ask("block")).await.map(Response::into_inner) });
     ward.script_shows(|it| it.held.load(SeqCst) == 2).await;
     blocked.shutdown().await;
-    ward.neighbour_answers().await;
+    ward.neighbor_responds().await;
     assert_refused(&ward.call("n1", "").await.unwrap_err(), "over-budget", "queue is full");
 }
 
@@ -121,7 +121,11 @@ async fn overloaded_threads_refuse_calls_before_they_run() {
                 .await
             })
         };
-        assert_refused(&tokio::task::spawn_blocking(clients).await.unwrap(), "overloaded", "`supervision.shed`");
+        assert_refused(
+            &tokio::task::spawn_blocking(clients).await.unwrap(),
+            "overloaded",
+            "`supervision.load_shedding`",
+        );
         ward.tree_shows("n1", |it| it.shed > 0).await;
     }
 }
@@ -130,6 +134,6 @@ async fn overloaded_threads_refuse_calls_before_they_run() {
 async fn invalid_budget_of_a_registration_fails_the_start() {
     let app = outpost_tests::app(Obedient::default())
         .add(Module::new("other", outpost_tests::relay).budget(Budget::new().concurrency(0)));
-    let error = app.start(&outpost::Sources::on_free_ports()).await.unwrap_err().to_string();
+    let error = app.start(&outpost::ConfigSources::on_free_ports()).await.unwrap_err().to_string();
     assert!(error.contains("module `other` has an invalid `concurrency`: 0 is out of range"), "{error}");
 }

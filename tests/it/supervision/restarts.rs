@@ -10,7 +10,7 @@ async fn restarts_keep_the_state_raise_the_epoch_and_fail_no_call() {
     let begin = |patient: &Patient| {
         // A factory may fill the state, since a restart replaces it as a move does.
         *patient.sum.write() = 0;
-        patient.supervise("work", Restart::OnFailure, |it| {
+        patient.supervise("work", RestartPolicy::OnFailure, |it| {
             it.script.note(it.ctx.epoch());
             it.script.crash()
         });
@@ -58,7 +58,10 @@ async fn tasks_share_one_limit_and_end_before_their_successors_begin() {
     };
     let ward = Ward::start(nodes(1), |it| it.budget(Budget::new().restart_limit(3, LONG)), begin).await;
     ward.script.crashes.add_permits(3);
-    assert_eq!(ward.tree_shows("n1", |it| it.tasks.iter().any(|task| task.restarts == 3)).await.failures_in_a_row, 0);
+    assert_eq!(
+        ward.tree_shows("n1", |it| it.tasks.iter().any(|task| task.restarts == 3)).await.consecutive_failures,
+        0
+    );
     ward.script.crashes.add_permits(1);
     let patient = ward.tree_shows("n1", |it| it.restarts == 1).await;
     assert!(patient.last_error.ends_with("over the limit of 3 restarts in 600s: the database is away"), "{patient:?}");
@@ -74,7 +77,7 @@ async fn callers_wait_within_their_deadlines_while_a_restart_fails() {
         it.works();
     };
     let ward = Ward::start(
-        nodes(1).set("cluster.call_wait", "20s"),
+        nodes(1).set("cluster.max_call_wait", "20s"),
         |it| it.budget(Budget::new().restart_limit(0, 100 * MS)),
         begin,
     )
@@ -84,15 +87,15 @@ async fn callers_wait_within_their_deadlines_while_a_restart_fails() {
     ward.tree_shows("n1", |it| it.state == "failed" && it.last_error.ends_with("no connection")).await;
     ward.why_says("no connection").await;
     assert_eq!(ward.view_at("n1").await.modules[1].state, "degraded");
-    ward.neighbour_answers().await;
+    ward.neighbor_responds().await;
     let health = ward.node("n1").health_address().unwrap();
     assert_eq!(probe(health, "/readyz").await.unwrap().0, 200, "no other node would serve the neighbour");
 
     let mut hurried = Request::new(ask(""));
     hurried.set_timeout(20 * MS);
     assert_eq!(ward.handle::<RelayHandle>("n1").unary(hurried).await.unwrap_err().code(), Code::DeadlineExceeded);
-    let (answer, ()) = tokio::join!(ward.call("n1", ""), async { ward.release() });
-    assert_eq!(answer.unwrap().number, 2);
+    let (response, ()) = tokio::join!(ward.call("n1", ""), async { ward.release() });
+    assert_eq!(response.unwrap().number, 2);
 }
 
 /// Fails each start on `n1` but the first.
@@ -121,10 +124,10 @@ async fn module_that_cannot_restart_makes_its_node_unready_until_it_may_move_wit
     };
     ward.script.crashes.add_permits(1);
     ready(503, "a module keeps failing").await;
-    ward.neighbour_answers().await;
+    ward.neighbor_responds().await;
 
     ward.try_apply("").await.unwrap();
-    ward.event("move-begun", "n1: the module has failed there").await;
+    ward.event("move-started", "n1: the module has failed there").await;
     ready(200, "ok").await;
     assert_eq!(ward.host_of("patient").await, "n2");
     assert_eq!(ward.call("n1", "").await.unwrap().number, 2);
@@ -145,7 +148,7 @@ async fn module_that_is_down_when_its_move_is_taken_back_still_restarts() {
         patient.works();
     };
     let ward = Ward::start(
-        nodes(2).set("cluster.call_wait", "20s"),
+        nodes(2).set("cluster.max_call_wait", "20s"),
         |it| it.budget(Budget::new().restart_limit(0, 100 * MS)),
         begin,
     )
@@ -162,7 +165,7 @@ async fn hook_that_runs_again_starts_its_task_once_and_keeps_no_instance_alive()
     let begin = |patient: &Patient| {
         let it = patient.clone();
         patient.ctx.on_activate(move |_| {
-            it.supervise("late", Restart::Always, |it| async move {
+            it.supervise("late", RestartPolicy::Always, |it| async move {
                 it.script.note(it.ctx.epoch());
                 pending().await
             });
@@ -173,7 +176,7 @@ async fn hook_that_runs_again_starts_its_task_once_and_keeps_no_instance_alive()
     ward.script_shows(|it| it.notes().len() == 1).await;
     // Each instance, hook and task holds the script.
     let holders = Arc::strong_count(&ward.script);
-    ward.begin_move("patient", "n2").await.unwrap();
+    ward.start_move("patient", "n2").await.unwrap();
     ward.event("move-aborted", "no connection").await;
     ward.script_shows(|it| it.notes().len() == 2 && Arc::strong_count(&ward.script) == holders).await;
 }
@@ -189,7 +192,7 @@ async fn other_hosts_answer_for_a_replica_that_is_down() {
     .await;
     ward.hosts_of("patient", 2).await;
     ward.script.crashes.add_permits(1);
-    ward.tree_shows("n1", |it| it.failures_in_a_row > 0).await;
+    ward.tree_shows("n1", |it| it.consecutive_failures > 0).await;
     ward.call("n1", "").await.unwrap();
     assert_eq!(ward.hosts_of("patient", 1).await, ["n2"]);
 }
@@ -198,9 +201,9 @@ async fn other_hosts_answer_for_a_replica_that_is_down() {
 async fn module_that_fails_everywhere_tries_each_node_once() {
     let ward = Ward::start(nodes(2), |it| it.budget(Budget::new().restart_limit(1, 200 * MS)), Patient::works).await;
     ward.script.crashes.add_permits(10_000);
-    ward.tree_shows("n2", |it| it.state == "failed" && it.failures_in_a_row >= 8).await;
-    assert_eq!(ward.events("patient").await.iter().filter(|event| event.0 == "move-begun").count(), 1);
-    ward.neighbour_answers().await;
+    ward.tree_shows("n2", |it| it.state == "failed" && it.consecutive_failures >= 8).await;
+    assert_eq!(ward.events("patient").await.iter().filter(|event| event.0 == "move-started").count(), 1);
+    ward.neighbor_responds().await;
 }
 
 #[tokio::test]
@@ -249,7 +252,7 @@ async fn shown_as(ward: &Ward, state: &str, kinds: &[&str]) -> Vec<String> {
     ward.wait_until_at("n1", state, |view| {
         let patient = outpost_tests::cluster::module(view, "patient")?;
         let fits = patient.state == state && patient.impaired_by == kinds;
-        fits.then(|| patient.troubles.clone()).ok_or(format!("{patient:?}"))
+        fits.then(|| patient.runtime_problems.clone()).ok_or(format!("{patient:?}"))
     })
     .await
 }

@@ -8,9 +8,9 @@ use super::*;
 async fn each_rule_restarts_the_tasks_that_otp_restarts() {
     let begin = |patient: &Patient| {
         for (rule, names) in [
-            (Restart::Always, ["a-error", "a-ok", "a-panic"]),
-            (Restart::OnFailure, ["f-error", "f-ok", "f-panic"]),
-            (Restart::Never, ["n-error", "n-ok", "n-panic"]),
+            (RestartPolicy::Always, ["a-error", "a-ok", "a-panic"]),
+            (RestartPolicy::OnFailure, ["f-error", "f-ok", "f-panic"]),
+            (RestartPolicy::Never, ["n-error", "n-ok", "n-panic"]),
         ] {
             for name in names {
                 let mut runs = 0;
@@ -57,7 +57,7 @@ async fn thousand_tasks_that_panic_are_all_counted_and_make_one_event() {
 #[tokio::test(flavor = "multi_thread")]
 async fn task_runs_on_one_node_at_a_time_and_may_finish_before_a_move() {
     let begin = |patient: &Patient| {
-        patient.supervise("work", Restart::Never, |it| async move {
+        patient.supervise("work", RestartPolicy::Never, |it| async move {
             it.script.note(format!("+{}", it.node));
             it.ctx.draining().await;
             // The last piece of work takes longer than a move.
@@ -86,7 +86,7 @@ async fn task_runs_on_one_node_at_a_time_and_may_finish_before_a_move() {
 async fn task_that_an_operator_has_stopped_stays_stopped_through_a_restart() {
     let begin = |patient: &Patient| {
         patient.works();
-        patient.supervise("other", Restart::Always, |it| async move {
+        patient.supervise("other", RestartPolicy::Always, |it| async move {
             it.script.note("runs");
             pending().await
         });

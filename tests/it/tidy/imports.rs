@@ -49,7 +49,7 @@ impl Crate {
         files
     }
 
-    fn add(&mut self, module: Segments, path: &Path, folder: &Path) {
+    fn add(&mut self, module: Segments, path: &Path, dir: &Path) {
         let text = fs::read_to_string(path).unwrap();
         let syntax = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let mut file = File::default();
@@ -59,10 +59,10 @@ impl Crate {
             if let Item::Mod(child) = item
                 && !is_test(child)
                 && let name = child.ident.to_string()
-                && let source = folder.join(format!("{name}.rs"))
+                && let source = dir.join(format!("{name}.rs"))
                 && source.exists()
             {
-                self.add(joined(&module, &name), &source, &folder.join(&name));
+                self.add(joined(&module, &name), &source, &dir.join(&name));
             }
         }
         self.0.insert(module, file);
@@ -81,7 +81,7 @@ impl Crate {
     }
 
     /// Returns the groups of files in which each one reaches each other one by its imports.
-    pub(super) fn circles(&self) -> BTreeSet<BTreeSet<Segments>> {
+    pub(super) fn cycles(&self) -> BTreeSet<BTreeSet<Segments>> {
         let mut uses: BTreeMap<&Segments, BTreeSet<Segments>> = BTreeMap::new();
         for import in self.imports().into_iter().filter(|import| !import.is_re_export) {
             uses.entry(import.from).or_default().insert(import.to);
@@ -95,10 +95,10 @@ impl Crate {
             reached
         };
         let reached: BTreeMap<_, _> = self.0.keys().map(|file| (file, reached_from(file))).collect();
-        let circle_of = |file: &Segments| -> BTreeSet<Segments> {
+        let cycle_of = |file: &Segments| -> BTreeSet<Segments> {
             reached[file].iter().filter(|other| reached[other].contains(file)).cloned().collect()
         };
-        self.0.keys().map(circle_of).filter(|circle| circle.len() > 1).collect()
+        self.0.keys().map(cycle_of).filter(|cycle| cycle.len() > 1).collect()
     }
 
     /// Returns the file that defines what `path` names in the file `from`. `None` if that is outside the crate.

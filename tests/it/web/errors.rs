@@ -9,7 +9,7 @@ use outpost_tests::cluster::nodes;
 use tokio::sync::Notify;
 use tonic::{Code, Status};
 
-use super::{answer, app, plain};
+use super::{app, fetch_text, plain};
 
 /// This test sets the log of its process.
 #[tokio::test]
@@ -31,7 +31,7 @@ async fn lost_node_is_named_in_the_log_and_not_on_the_page() {
         within("the request", ARRIVED.notified()).await;
         cluster.kill("n2");
     };
-    let (page, ()) = tokio::join!(answer(edge, plain("/")), crash);
+    let (page, ()) = tokio::join!(fetch_text(edge, plain("/")), crash);
     assert!(page.starts_with("503") && page.ends_with(" Service Unavailable\n"), "{page}");
     let log = fs::read_to_string(log.path()).unwrap();
     assert!(log.lines().any(|line| line.contains("a web request failed") && line.contains("module `site`")), "{log}");

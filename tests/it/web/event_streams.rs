@@ -17,7 +17,7 @@ use super::{ask, send, start};
 
 const EVENTS: usize = 24;
 
-/// Takes much longer than `cluster.stream_grace` in these tests, like the reply of a language model.
+/// Takes much longer than `cluster.stream_grace_period` in these tests, like the reply of a language model.
 pub(super) async fn finite() -> impl IntoResponse {
     Sse::new(stream::iter(0..EVENTS).then(async |_| {
         sleep(Duration::from_millis(60)).await;
@@ -35,7 +35,7 @@ enum Disruption {
 
 /// Opens streams by both protocols, at each node that is affected. Returns the number of events of each that ends cleanly.
 async fn outcomes(verb: &str, disruption: Disruption) -> Vec<Option<usize>> {
-    let (mut cluster, addresses) = start(nodes(1).set("cluster.stream_grace", "50ms"), |it| it).await;
+    let (mut cluster, addresses) = start(nodes(1).set("cluster.stream_grace_period", "50ms"), |it| it).await;
     let mut affected = &addresses[..];
     if let Disruption::EdgeStops = disruption {
         cluster.move_module("site", "n1").await;

@@ -8,7 +8,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{answer, ask, start};
+use super::{ask, fetch_text, start};
 
 #[tokio::test]
 async fn only_the_last_entry_of_a_forwarded_header_counts() {
@@ -27,7 +27,7 @@ async fn only_the_last_entry_of_a_forwarded_header_counts() {
     for at in addresses {
         for (address, scheme, expected) in cases {
             let request = ask("GET", "/who").header("x-forwarded-for", address).header("x-forwarded-proto", scheme);
-            let response = answer(at, request.body(Body::empty()).unwrap()).await;
+            let response = fetch_text(at, request.body(Body::empty()).unwrap()).await;
             assert!(response.ends_with(&format!(" {expected}")), "{}: {response}", address.escape_ascii());
         }
     }

@@ -1,6 +1,6 @@
 //! The idle time of an HTTP/1.1 connection and the time for a request head have separate limits.
 
-use outpost::{Node, Sources};
+use outpost::{ConfigSources, Node};
 use outpost_testkit::within;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -12,7 +12,7 @@ use super::{app, site};
 const PARTIAL_HEAD: &[u8] = b"GET /nothing HTTP/1.1\r\nhost: shop.example\r\n";
 
 async fn node_with(key: &str) -> Node {
-    app(site()).start(&Sources::on_free_ports().set(key, "300ms")).await.unwrap()
+    app(site()).start(&ConfigSources::on_free_ports().set(key, "300ms")).await.unwrap()
 }
 
 async fn request(stream: &mut TcpStream) {

@@ -163,12 +163,12 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, store: watch::Sende
         let store = store.clone();
         connections.spawn(async move {
             let Ok(stream) = acceptor.accept(stream).await else { return };
-            let answer = service_fn(move |request| {
+            let response = service_fn(move |request| {
                 let store = store.clone();
-                async move { Ok::<_, Infallible>(answer(&store, request).await) }
+                async move { Ok::<_, Infallible>(respond(&store, request).await) }
             });
             // Fails where a watch was cut, as it should.
-            let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), answer).await;
+            let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), response).await;
         });
         while connections.try_join_next().is_some() {}
     }
@@ -193,7 +193,7 @@ fn failure(code: StatusCode, reason: &str, message: &str) -> Response<Body> {
     reply(code, &status(code, reason, message))
 }
 
-async fn answer(store: &watch::Sender<Store>, request: Request<Incoming>) -> Response<Body> {
+async fn respond(store: &watch::Sender<Store>, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
     if head.headers.get(header::AUTHORIZATION).is_none_or(|shown| shown != &format!("Bearer {TOKEN}")) {
         return failure(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");

@@ -337,7 +337,7 @@ async fn missing_kubernetes_role_is_logged_once_with_remedy() {
 #[tokio::test]
 async fn node_without_kubernetes_access_says_what_is_missing() {
     let mut fleet = Fleet::of(FLEET, 1, &[SEEDS]);
-    let nowhere = fleet.folder().join("nowhere");
+    let nowhere = fleet.dir().join("nowhere");
     fleet.node_mut(0).wrapper = vec!["env".to_owned(), format!("HOME={}", nowhere.display())];
     fleet.start(0);
     let line = fleet.logs(0, "kubernetes://nodes:cluster", START).await;
@@ -385,7 +385,7 @@ async fn deployment_follows_the_hosts_that_a_pool_wants() {
     pods.fleet.node_mut(0).settings.push("pools.kinds.deployment=gpus".to_owned());
     pods.fleet.start_all().await;
     for hosts in [3, 0] {
-        let text = format!("[module.kinds]\nkind = 'pool'\nmin = {hosts}\nidle = '100ms'");
+        let text = format!("[module.kinds]\nkind = 'pool'\nmin = {hosts}\nidle_timeout = '100ms'");
         let document = Some(Document { text, format: "toml".to_owned(), name: String::new() });
         pods.fleet.admin(0).apply(ApplyRequest { document, ..ApplyRequest::default() }).await.unwrap();
         until("the Deployment to follow", async || {

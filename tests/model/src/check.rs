@@ -63,7 +63,7 @@ pub enum Wrong {
 
 /// Searches all states that can be reached, and stops at the first broken invariant. If no invariant breaks, looks for
 /// states from which the cluster can't recover.
-pub fn explore<M: Model>(model: &M, most: usize) -> Found<M::World> {
+pub fn explore<M: Model>(model: &M, max: usize) -> Found<M::World> {
     let mut states: IndexSet<M::World, FixedState> = IndexSet::with_hasher(FixedState::default());
     let mut parents: Vec<u32> = vec![0];
     let mut depths: Vec<u16> = vec![0];
@@ -86,7 +86,7 @@ pub fn explore<M: Model>(model: &M, most: usize) -> Found<M::World> {
                 edges.push((at as u32, index as u32));
             }
         }
-        if states.len() > most {
+        if states.len() > max {
             return found(&states, &parents, &depths, Some((Wrong::TooMany, at)));
         }
         at += 1;

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most states of a search. Each configuration has fewer.
-pub const MOST_STATES: usize = 60_000_000;
+pub const MAX_STATES: usize = 60_000_000;
 
 /// A model to check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Subject {
 }
 
 fn outcome<M: Model>(model: &M) -> Outcome {
-    let found = explore(model, MOST_STATES);
+    let found = explore(model, MAX_STATES);
     let trace = if found.wrong.is_some() { found.trace(model) } else { String::new() };
     Outcome { states: found.states, depth: found.depth, wrong: found.wrong, steps: found.steps(), trace }
 }
@@ -226,7 +226,7 @@ impl Rule {
             Self::StoreFence => (Class::Durable, Budget { moves: 0, ..CLOCK }, 2),
             Self::ReadAfterFence => (Class::Durable, ONE_MOVE, 2),
             Self::FenceAtCaller | Self::FenceInReply => (Class::Ephemeral, Budget { moves: 0, ..LEASE }, 2),
-            Self::NewLeaderWaits | Self::GrantConfirmed | Self::TakeOverInTerm => {
+            Self::NewLeaderWaits | Self::GrantConfirmed | Self::FailoverInTerm => {
                 (Class::Ephemeral, Budget { moves: 0, ..LEADERS }, 1)
             }
             Self::OwnerIsIncarnation => (Class::Ephemeral, Budget { moves: 1, ..CRASH }, 1),

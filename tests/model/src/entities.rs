@@ -50,7 +50,7 @@ pub struct World {
     /// The cell that the table has for the key.
     table: Option<usize>,
     store: Effects,
-    answered: Effects,
+    responded: Effects,
 }
 
 impl World {
@@ -75,10 +75,10 @@ impl Model for Entities {
         let is_saving = |cell| world.calls.iter().any(|call| call.cell == cell && call.saving.is_some());
 
         for (at, &Call { phase, cell, saving }) in world.calls.iter().enumerate() {
-            let answer = |it: &mut World, state| {
+            let response = |it: &mut World, state| {
                 it.calls[at].phase = Phase::Ended;
                 it.cells[cell] = Some(state);
-                it.answered |= 1 << at;
+                it.responded |= 1 << at;
             };
             match (phase, world.cells[cell]) {
                 (Phase::New, _) => step("a call finds the cell, or makes one", true, &|it| {
@@ -97,7 +97,7 @@ impl Model for Entities {
                     it.calls[at] = Call { phase: Phase::Saves, cell, saving: Some(state | 1 << at) };
                     it.cells[cell] = None;
                 }),
-                (Phase::Holds, Some(state)) => step("a call is answered", true, &|it| answer(it, state | 1 << at)),
+                (Phase::Holds, Some(state)) => step("a call is answered", true, &|it| response(it, state | 1 << at)),
                 (Phase::Saves | Phase::Ended, _) => {}
             }
             if let Some(state) = saving {
@@ -105,7 +105,7 @@ impl Model for Entities {
                     it.store = state;
                     it.calls[at].saving = None;
                     if phase == Phase::Saves {
-                        answer(it, state);
+                        response(it, state);
                     }
                 });
             }
@@ -134,7 +134,7 @@ impl Model for Entities {
 
     fn broken(world: &World) -> Option<Broken> {
         let served = world.table.and_then(|cell| world.cells[cell]).unwrap_or(world.store);
-        let lost = (world.answered & !served != 0).then_some(Broken::AnsweredCallLost);
+        let lost = (world.responded & !served != 0).then_some(Broken::AcknowledgedCallLost);
         (world.writers().count() > 1).then_some(Broken::TwoWriters).or(lost)
     }
 
@@ -142,10 +142,10 @@ impl Model for Entities {
         world.table.is_none() && world.calls.iter().all(|call| call.phase == Phase::Ended)
     }
 
-    fn describe(World { calls, cells, table, store, answered }: &World) -> Vec<String> {
+    fn describe(World { calls, cells, table, store, responded }: &World) -> Vec<String> {
         let calls = calls.iter().enumerate().map(|(at, call)| format!("{at}: {call:?}"));
         calls
-            .chain([format!("table {table:?}, cells {cells:?}"), format!("store {store}, answered {answered}")])
+            .chain([format!("table {table:?}, cells {cells:?}"), format!("store {store}, answered {responded}")])
             .collect()
     }
 }

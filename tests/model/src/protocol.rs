@@ -99,7 +99,7 @@ impl Protocol {
                 }
             }
             if world.broken.is_none() && self.has_lost_a_call(world) {
-                world.broken = Some(Broken::AnsweredCallLost);
+                world.broken = Some(Broken::AcknowledgedCallLost);
             }
             self.tidy(world);
         }
@@ -153,12 +153,12 @@ impl Protocol {
     }
 
     fn has_lost_a_call(&self, world: &World) -> bool {
-        let mut answered = world.calls.iter().enumerate().filter(|(_, call)| call.stage == Stage::Answered);
+        let mut responded = world.calls.iter().enumerate().filter(|(_, call)| call.stage == Stage::Responded);
         match self.class {
             Class::None => false,
-            Class::Durable => answered.any(|(call, _)| world.store.content & (1 << call) == 0),
+            Class::Durable => responded.any(|(call, _)| world.store.content & (1 << call) == 0),
             Class::Ephemeral if !self.trusts_clocks() => false,
-            Class::Ephemeral => answered.filter(|(_, call)| !call.excused).any(|(call, _)| {
+            Class::Ephemeral => responded.filter(|(_, call)| !call.excused).any(|(call, _)| {
                 (0..HOSTS as HostId).filter(|host| self.admits(world, *host)).any(|host| {
                     let content = world.hosts[index(host)].instance.map_or(0, |instance| instance.content);
                     content & (1 << call) == 0
@@ -180,7 +180,7 @@ fn believes(lease: Lease) -> bool {
 }
 
 fn over(call: &Call) -> bool {
-    matches!(call.stage, Stage::Answered | Stage::Over)
+    matches!(call.stage, Stage::Responded | Stage::Over)
 }
 
 /// Ends an instance. If `cut`, the calls inside end with it. Otherwise they finish as if the instance were still there.

@@ -91,7 +91,7 @@ pub(crate) enum Order {
 pub(crate) type Orders = [Option<Order>; 6];
 
 #[derive(Default)]
-struct Answers {
+struct Responses {
     /// The cores without their numbers, by their debug text.
     shapes: IndexMap<String, Core>,
     fresh: Vec<((StateClass, bool), CoreState)>,
@@ -100,19 +100,19 @@ struct Answers {
 }
 
 thread_local! {
-    static ANSWERS: RefCell<Answers> = RefCell::default();
+    static RESPONSES: RefCell<Responses> = RefCell::default();
 }
 
 /// Returns the core of a process that has just started.
 pub(crate) fn fresh(class: StateClass, serves_copies: bool) -> CoreState {
-    ANSWERS.with_borrow_mut(|answers| {
+    RESPONSES.with_borrow_mut(|responses| {
         let question = (class, serves_copies);
-        if let Some((_, known)) = answers.fresh.iter().find(|(asked, _)| *asked == question) {
+        if let Some((_, known)) = responses.fresh.iter().find(|(asked, _)| *asked == question) {
             return *known;
         }
         let core = Core::new(process(ME), BTreeMap::from([(module(), class)]), LATE / 2);
-        let state = answers.keep(core.serving_copies(serves_copies));
-        answers.fresh.push((question, state));
+        let state = responses.keep(core.serving_copies(serves_copies));
+        responses.fresh.push((question, state));
         state
     })
 }
@@ -120,20 +120,20 @@ pub(crate) fn fresh(class: StateClass, serves_copies: bool) -> CoreState {
 /// Gives an event to a core whose host knows the assignment `view`, and is [`ME`] in it. `reduce` lets the core
 /// forget what it will not read again.
 pub(crate) fn decide(core: CoreState, input: Input, view: Record, reduce: bool) -> (CoreState, Orders) {
-    ANSWERS.with_borrow_mut(|answers| {
-        if let Some(known) = answers.of_core.get(&(core, input, view, reduce)) {
+    RESPONSES.with_borrow_mut(|responses| {
+        if let Some(known) = responses.of_core.get(&(core, input, view, reduce)) {
             return *known;
         }
-        let answer = answers.decide(core, input, &view, reduce);
-        answers.of_core.insert((core, input, view, reduce), answer);
-        answer
+        let response = responses.decide(core, input, &view, reduce);
+        responses.of_core.insert((core, input, view, reduce), response);
+        response
     })
 }
 
 /// Applies a change to the assignment in the log. Returns `None` if the log refuses it.
 pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Option<Record> {
-    ANSWERS.with_borrow_mut(|answers| {
-        *answers.of_log.entry((log, generations, change)).or_insert_with(|| {
+    RESPONSES.with_borrow_mut(|responses| {
+        *responses.of_log.entry((log, generations, change)).or_insert_with(|| {
             let mut state = world::World::new(&NODES, &[module().as_str()]).state;
             for (node, generation) in state.nodes.values_mut().zip(generations) {
                 node.generation = generation.into();
@@ -152,7 +152,7 @@ pub(crate) fn apply(log: Record, generations: [u8; HOSTS], change: Change) -> Op
     })
 }
 
-impl Answers {
+impl Responses {
     fn decide(&mut self, before: CoreState, input: Input, view: &Record, reduce: bool) -> (CoreState, Orders) {
         let mut core = self.shapes[usize::from(before.shape)].clone();
         let numbers = core.normalize();

@@ -65,7 +65,7 @@ pub enum Rule {
     /// that takes.
     HoldUntilDecided,
     /// A take-over is valid only in the term of the leader that proposed it.
-    TakeOverInTerm,
+    FailoverInTerm,
 
     // Callers, and the module's own store.
     /// Only a call that never began is tried again.

@@ -53,7 +53,7 @@ pub struct World {
     owner: Owner,
     /// The splits whose end is proposed.
     proposals: BTreeSet<Version>,
-    answered: Counts,
+    responded: Counts,
     calls: u8,
     splits: u8,
     has_crashed: bool,
@@ -91,7 +91,7 @@ impl Model for Splits {
             let serves_shards = phase == Phase::Shards;
             it.log = (version + 1, if serves_shards { phase } else { Phase::Whole });
             it.owner = Owner { knows: it.log, serves_shards, ..Owner::default() };
-            it.answered = Counts::default();
+            it.responded = Counts::default();
             it.has_crashed = true;
         });
 
@@ -103,7 +103,7 @@ impl Model for Splits {
             step("a call is answered", owner.inside[key] > 0, &|it| {
                 it.owner.inside[key] -= 1;
                 it.owner.state[key] += 1;
-                it.answered[key] += 1;
+                it.responded[key] += 1;
             });
         }
 
@@ -141,17 +141,19 @@ impl Model for Splits {
         *step == CRASH
     }
 
-    fn broken(World { log, owner, answered, .. }: &World) -> Option<Broken> {
+    fn broken(World { log, owner, responded, .. }: &World) -> Option<Broken> {
         // Any node may get a shard as soon as the log has it.
         let parent_serves = log.1 == Phase::Shards && !owner.serves_shards && owner.sealed.is_none();
-        parent_serves.then_some(Broken::TwoServe).or((owner.state != *answered).then_some(Broken::AnsweredCallLost))
+        parent_serves
+            .then_some(Broken::TwoServe)
+            .or((owner.state != *responded).then_some(Broken::AcknowledgedCallLost))
     }
 
     fn is_well(&self, World { log, owner, .. }: &World) -> bool {
         log.1 != Phase::Splitting && owner.knows == *log && owner.sealed.is_none()
     }
 
-    fn describe(World { log, owner, proposals, answered, .. }: &World) -> Vec<String> {
-        vec![format!("log {log:?}, proposals {proposals:?}"), format!("{owner:?}"), format!("answered {answered:?}")]
+    fn describe(World { log, owner, proposals, responded, .. }: &World) -> Vec<String> {
+        vec![format!("log {log:?}, proposals {proposals:?}"), format!("{owner:?}"), format!("answered {responded:?}")]
     }
 }

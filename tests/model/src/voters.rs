@@ -162,9 +162,9 @@ impl Voting {
             return;
         }
         // A member that has promised its vote to a later leader does not answer.
-        let answers =
+        let responses =
             world.there().each().filter(|member| world.members[*member].term <= term).fold(Set::NONE, Set::with);
-        let healthy = |set: Set| set.and(answers).len() * 2 > set.len() || !self.has(Rule::HealthyBeforeChange);
+        let healthy = |set: Set| set.and(responses).len() * 2 > set.len() || !self.has(Rule::HealthyBeforeChange);
         // In configurations with stops, the cluster chooses its voters by itself.
         let stopped = voters.new.each().any(|voter| world.members[voter].stopped);
         let may_shrink = self.budget.stops == 0 || (stopped && !self.has(Rule::StoppingVoterKeepsVote));

@@ -288,7 +288,7 @@ pub enum Stage {
     /// The reply has left the host.
     Reply,
     /// The caller has the answer.
-    Answered,
+    Responded,
     /// The call is over. Its caller will never know the answer, or a take-over may have lost the effect of an answered
     /// call.
     Over,
@@ -361,13 +361,13 @@ pub enum Broken {
     /// I2 needs this: a gate opens only for a term of the lease.
     GateWithoutLease,
     /// I3: no answered call is lost.
-    AnsweredCallLost,
+    AcknowledgedCallLost,
     /// I4: no call has its effect twice.
     CallTwice,
     /// I5, at the host: no reply leaves after a take-over.
-    ReplyAfterTakeOver,
+    ReplyAfterFailover,
     /// I5, at the caller: no old answer follows a newer one.
-    OlderAnswerAfterNewer,
+    OlderResponseAfterNewer,
     /// I6: no old owner writes to the store.
     WriteBelowFence,
     /// I9: an owner opens only the state that the assignment names.
@@ -388,10 +388,10 @@ impl std::fmt::Display for Broken {
             Self::TwoOwnersOfAnEpoch => "I1: two owners have the same epoch",
             Self::TwoServe => "I2: two hosts admit calls at the same instant",
             Self::GateWithoutLease => "I2: a gate opens for no term of the lease, and so would never close",
-            Self::AnsweredCallLost => "I3: a call that was answered has no effect in what is served now",
+            Self::AcknowledgedCallLost => "I3: a call that was answered has no effect in what is served now",
             Self::CallTwice => "I4: a call has had its effect twice",
-            Self::ReplyAfterTakeOver => "I5: a reply leaves a host from which the part was taken over",
-            Self::OlderAnswerAfterNewer => {
+            Self::ReplyAfterFailover => "I5: a reply leaves a host from which the part was taken over",
+            Self::OlderResponseAfterNewer => {
                 "I5: a caller takes an answer from before a take-over after one from behind it"
             }
             Self::WriteBelowFence => "I6: the store takes a write of an epoch below its fence",

@@ -4,7 +4,7 @@ use std::thread;
 
 use outpost_model::{
     check::{Wrong, explore},
-    configuration::{ALL, Configuration, MOST_STATES, Subject},
+    configuration::{ALL, Configuration, MAX_STATES, Subject},
     protocol::Protocol,
     rule::{Rule, Rules},
 };
@@ -95,8 +95,8 @@ fn state_reduction_does_not_change_the_verdict() {
         budget.lease_ends = budget.lease_ends.min(1);
         let less = Protocol { budget, ..protocol };
         let all = Protocol { reduce: false, ..less };
-        let less = explore(&less, MOST_STATES);
-        let all = explore(&all, MOST_STATES);
+        let less = explore(&less, MAX_STATES);
+        let all = explore(&all, MAX_STATES);
         assert_eq!((less.wrong, all.wrong), (None, None), "{name}");
         assert!(less.states < all.states, "{name}: {} of {}", less.states, all.states);
     }

@@ -7,13 +7,13 @@ use std::{
     net::IpAddr,
 };
 
-use outpost::simulation::{AnswerSighting, Hop, Placement, Record};
+use outpost::simulation::{Hop, ObservedResponse, Placement, Record};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    answers::Answers,
     machine::turn,
     paths::{Hops, Paths},
+    responses::ResponseLog,
     shards::has_keys,
     state::Lists,
 };
@@ -78,10 +78,10 @@ struct Book {
     /// Calls that were let in by somebody who was not the owner a millisecond ago.
     suspects: Vec<Suspect>,
     violation: Option<Violation>,
-    take_overs: u64,
+    failovers: u64,
     hand_overs: u64,
     lists: Lists,
-    answers: Answers,
+    responses: ResponseLog,
     paths: Paths,
     /// Moves that were given up, as operators were told: of which module, by which entry.
     given_up: Vec<(&'static str, u64)>,
@@ -221,14 +221,14 @@ pub fn settle() {
 
 /// A process begins at a node.
 pub fn begins(node: &str) {
-    BOOK.with_borrow_mut(|book| book.answers.begins(node));
+    BOOK.with_borrow_mut(|book| book.responses.begins(node));
 }
 
 /// An answer passes through the node whose turn it is. (I5)
-pub fn passes(answer: AnswerSighting<'_>) {
+pub fn passes(response: ObservedResponse<'_>) {
     let Some(board) = turn() else { return };
     BOOK.with_borrow_mut(|book| {
-        if let Some(text) = book.answers.passes(board.name(), answer) {
+        if let Some(text) = book.responses.passes(board.name(), response) {
             violated(book, "I5", text);
         }
     });
@@ -300,7 +300,7 @@ pub fn last_check() {
 pub fn applied(node: &str, placement: &Placement) {
     BOOK.with_borrow_mut(|book| {
         for (module, record) in &placement.records {
-            book.answers.applied(node, module, record);
+            book.responses.applied(node, module, record);
             let version = (module.clone(), record.version);
             match book.records.get(&version) {
                 Some(known) if known != record => {
@@ -336,7 +336,7 @@ pub fn applied(node: &str, placement: &Placement) {
             }
             if newest.version < record.version {
                 if newest.fence < record.fence {
-                    book.take_overs += 1;
+                    book.failovers += 1;
                 } else if newest.from.is_some() && record.owner == newest.owner && record.active {
                     book.hand_overs += 1;
                 }
@@ -390,14 +390,14 @@ pub fn ways() -> Hops {
 
 /// How often an answer was looked at, where it left or where it arrived.
 #[must_use]
-pub fn answers() -> u64 {
-    BOOK.with_borrow(|book| book.answers.count)
+pub fn responses() -> u64 {
+    BOOK.with_borrow(|book| book.responses.count)
 }
 
 /// How often the register went to another owner by a move, and otherwise.
 #[must_use]
 pub fn changes() -> (u64, u64) {
-    BOOK.with_borrow(|book| (book.hand_overs, book.take_overs))
+    BOOK.with_borrow(|book| (book.hand_overs, book.failovers))
 }
 
 /// The time that was written last.

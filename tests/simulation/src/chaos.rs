@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The number of shards at which the operator stops splitting.
-const MOST_SHARDS: usize = 10;
+const SHARD_LIMIT: usize = 10;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -139,7 +139,7 @@ pub struct Order {
 /// A step of a move, as the placement log shows it, or the source and the target do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    Begun,
+    Started,
     /// The source lets nobody in.
     Sealed,
     /// The target has read the rest of the state, where there is one.
@@ -149,7 +149,7 @@ enum Step {
 }
 
 impl Step {
-    const ALL: [Self; 5] = [Self::Begun, Self::HandedOver, Self::Sealed, Self::Taken, Self::Moved];
+    const ALL: [Self; 5] = [Self::Started, Self::HandedOver, Self::Sealed, Self::Taken, Self::Moved];
 }
 
 /// Whom a trap hits.
@@ -278,18 +278,18 @@ impl Chaos {
         if now >= self.next_move {
             self.next_move = self.after(now, self.move_every_ms);
             let module = self.one();
-            orders.extend(self.begin_move(now, sites, module, false));
+            orders.extend(self.start_move(now, sites, module, false));
             let (shards, _) = book::shards();
             if let Some(shard) = shards.choose(&mut self.random) {
-                let splits = shards.len() < MOST_SHARDS && self.random.random_bool(0.5);
-                orders.extend(self.begin_move(now, sites, shard.clone().leak(), splits));
+                let splits = shards.len() < SHARD_LIMIT && self.random.random_bool(0.5);
+                orders.extend(self.start_move(now, sites, shard.clone().leak(), splits));
             }
         }
         orders
     }
 
     /// Returns a move or a split to ask for. May set a trap for it.
-    fn begin_move(&mut self, now: u64, sites: &[Site], module: &'static str, splits: bool) -> Option<Order> {
+    fn start_move(&mut self, now: u64, sites: &[Site], module: &'static str, splits: bool) -> Option<Order> {
         let record = book::truth(module)?;
         let (source, _) = record.owner.clone()?;
         let others: Vec<&Site> = sites.iter().filter(|site| (site.name == source) == splits).collect();
@@ -297,7 +297,7 @@ impl Chaos {
         let at = self.any_that_serves(sites)?;
         let has_trap = self.traps.iter().any(|trap| has_keys(trap.module) == has_keys(module));
         if !has_trap && self.random.random_bool(if has_keys(module) { 0.3 } else { 0.7 }) {
-            let step = if splits { Step::Begun } else { Step::ALL[self.random.random_range(0..Step::ALL.len())] };
+            let step = if splits { Step::Started } else { Step::ALL[self.random.random_range(0..Step::ALL.len())] };
             let victim = Victim::ALL[self.random.random_range(0..Victim::ALL.len())];
             let fault = Fault::OF_ONE[self.random.random_range(0..Fault::OF_ONE.len())];
             let trap = Trap {
@@ -323,7 +323,7 @@ impl Chaos {
                 // When the source is about to hand over, or has just done so.
                 1 | 2 => {
                     let step = [Step::HandedOver, Step::Sealed, Step::Taken][self.random.random_range(0..3)];
-                    self.traps.push(Trap { step: if splits { Step::Begun } else { step }, act: Act::GiveUp, ..trap });
+                    self.traps.push(Trap { step: if splits { Step::Started } else { step }, act: Act::GiveUp, ..trap });
                 }
                 _ => self.traps.push(trap),
             }
@@ -449,8 +449,8 @@ impl Chaos {
                 self.later(until, Undo::Wall(victim));
             }
             Fault::Disk => {
-                let most = Duration::from_millis(self.random.random_range(5..600));
-                sites[victim].machine.set_disk(most);
+                let max = Duration::from_millis(self.random.random_range(5..600));
+                sites[victim].machine.set_disk(max);
                 self.later(until, Undo::Disk(victim));
             }
             Fault::StoreOutage => {
@@ -509,7 +509,7 @@ impl Chaos {
                 }
             }
             Fault::Slow => {
-                let quality = Quality { least: 20.0, most: self.random.random_range(50.0..400.0), loss: 0.05 };
+                let quality = Quality { min: 20.0, max: self.random.random_range(50.0..400.0), loss: 0.05 };
                 for ip in ips.iter().filter(|ip| **ip != me) {
                     for (from, to) in [(me, *ip), (*ip, me)] {
                         network.set_quality(from, to, Some(quality));
@@ -555,7 +555,7 @@ impl Trap {
     /// Whether the move has come to the step.
     fn is_reached(&self, sites: &mut [Site]) -> bool {
         let Some(record) = book::truth(self.module) else { return false };
-        let is_begun = record.moving_to.as_ref() == Some(&self.target) && record.epoch == self.epoch;
+        let is_started = record.moving_to.as_ref() == Some(&self.target) && record.epoch == self.epoch;
         let is_given =
             record.epoch > self.epoch && record.owner.as_ref().is_some_and(|(owner, _)| *owner == self.target);
         let mut is_sealed = || {
@@ -565,7 +565,7 @@ impl Trap {
                 && source.is_some_and(|source| source.serves() && !source.admits(self.module))
         };
         match self.step {
-            Step::Begun => is_begun,
+            Step::Started => is_started,
             Step::HandedOver => is_given,
             Step::Sealed => is_sealed(),
             Step::Taken => {

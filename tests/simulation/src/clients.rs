@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How many calls may wait at a node for one module: more than there are clients, so that only crowds are too many.
-pub const MOST_WAITING: usize = 8;
+pub const MAX_WAITING: usize = 8;
 
 /// What clients are told.
 #[derive(Debug, Default)]
@@ -105,12 +105,12 @@ impl Whom {
     }
 
     /// Whether a call of it may be made again under its id.
-    fn keeps_answers(self) -> bool {
+    fn caches_responses(self) -> bool {
         matches!(self, Self::Pad | Self::Shelf)
     }
 
     async fn call(self, channel: Channel, request: Request<Entry>) -> Result<Appended, Status> {
-        let answer = match self {
+        let response = match self {
             Self::Register => RegisterClient::new(channel).append(request).await,
             Self::Desk => DeskClient::new(channel).append(request).await,
             Self::Pad => PadClient::new(channel).append(request).await,
@@ -118,7 +118,7 @@ impl Whom {
             Self::Ledger => LedgerClient::new(channel).append(request).await,
             Self::LedgerOnce => LedgerClient::new(channel).append_once(request).await,
         };
-        answer.map(tonic::Response::into_inner)
+        response.map(tonic::Response::into_inner)
     }
 }
 
@@ -144,7 +144,7 @@ async fn make(
     let work_ms = if rand::random_ratio(1, 8) { rand::random_range(0..300) } else { 0 };
     let mut request = Request::new(Entry { id: id.to_owned(), work_ms });
     request.metadata_mut().insert(CALL, id.parse().expect("an id is ASCII"));
-    if whom.keeps_answers() {
+    if whom.caches_responses() {
         request.metadata_mut().insert(keys::CALL_ID, id.parse().expect("an id is ASCII"));
     }
     request.set_timeout(limit);
@@ -161,7 +161,7 @@ async fn make(
         book::violation("INV-5", format!("{id} got the answer of {}", appended.id));
     }
     if let Some(module) = whom.list() {
-        book::lists(|lists| lists.answered(module, &appended));
+        book::lists(|lists| lists.responded(module, &appended));
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ pub async fn crowd(board: Arc<Board>, orders: Rc<RefCell<Orders>>, favourite: &'
         let whom = Whom::at_random(favourite);
         let channel = channel(&board, node);
         let limit = Duration::from_millis(rand::random_range(200..1500));
-        let calls = (0..MOST_WAITING + 4).map(|one| {
+        let calls = (0..MAX_WAITING + 4).map(|one| {
             let channel = channel.clone();
             let orders = &orders;
             async move {
@@ -216,7 +216,7 @@ pub async fn call(
     let mut failing: Option<(SocketAddr, Whom)> = None;
     for number in 0_u64.. {
         sleep(Duration::from_millis(rand::random_range(0..=pause_ms))).await;
-        let (node, calm, patience) = {
+        let (node, calm, time_limit) = {
             let orders = orders.borrow();
             if orders.stop {
                 return;
@@ -238,7 +238,7 @@ pub async fn call(
         });
         let limit = match habit {
             _ if calm => Duration::from_secs(5),
-            Habit::Roams => Duration::from_millis(patience * rand::random_range(200..4000)),
+            Habit::Roams => Duration::from_millis(time_limit * rand::random_range(200..4000)),
             Habit::Insists => status::FAIR_DEADLINE,
         };
         let outcome = make(whom, &id, node, channel, limit, &orders).await;
@@ -251,7 +251,7 @@ pub async fn call(
             book::ended(&id, end);
         }
         let repeats = if end == End::Acknowledged { rand::random_ratio(1, 8) } else { true };
-        if whom.keeps_answers() && end != End::NotExecuted && times < 3 && repeats {
+        if whom.caches_responses() && end != End::NotExecuted && times < 3 && repeats {
             again = Some(Again { whom, id: id.clone(), times: times + 1, began_calm });
         }
         if let Err(status) = &outcome {

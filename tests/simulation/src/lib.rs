@@ -20,7 +20,6 @@ compile_error!(
     "the simulation needs flags of its own: run `cargo simulation` in the root of the repository, without RUSTFLAGS"
 );
 
-pub mod answers;
 pub mod app;
 pub mod book;
 pub mod chaos;
@@ -31,6 +30,7 @@ pub mod network;
 pub mod paths;
 pub mod pulse;
 pub mod replicas;
+pub mod responses;
 pub mod run;
 pub mod shards;
 pub mod site;

@@ -93,8 +93,8 @@ impl simulation::Machine for Board {
     }
 
     fn disk(&self) -> Duration {
-        let most = self.disk.load(Ordering::Relaxed);
-        Duration::from_micros(rand::random_range(0..=most))
+        let max = self.disk.load(Ordering::Relaxed);
+        Duration::from_micros(rand::random_range(0..=max))
     }
 
     fn control(&self) -> Option<Handle> {
@@ -226,8 +226,8 @@ impl Machine {
     }
 
     /// Makes its disk slow or fast: how long it takes at the most.
-    pub fn set_disk(&self, most: Duration) {
-        self.board.disk.store(u64::try_from(most.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub fn set_disk(&self, max: Duration) {
+        self.board.disk.store(u64::try_from(max.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Whether its process is there.

@@ -96,11 +96,11 @@ struct Options {
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Broken {
     /// Modules are taken over before the lease of their owner has ended.
-    EarlyTakeOver,
+    EarlyFailover,
     /// A gate does not look whether the lease holds.
     NoLeaseCheck,
     /// It does not look again before an answer leaves.
-    LateAnswer,
+    LateResponse,
     /// A node takes an answer from before a take-over that it knows of.
     NoCallerFence,
     /// A call that may have run is sent again.
@@ -108,7 +108,7 @@ enum Broken {
     /// A state is sealed while calls are inside.
     EarlySeal,
     /// The answers that are kept do not go with the state.
-    ForgottenAnswers,
+    ForgottenResponses,
     /// A fenced store takes what an earlier owner writes.
     NoFence,
     /// Who has a copy, or part of one, serves it when it takes over.
@@ -150,13 +150,13 @@ enum Extra {
 impl Options {
     fn plan(&self, seed: u64) -> Plan {
         let broken = self.broken.map(|broken| match broken {
-            Broken::EarlyTakeOver => Rule::TakeOverWaitsForTheLease,
-            Broken::NoLeaseCheck => Rule::GateLooksAtTheLease,
-            Broken::LateAnswer => Rule::AnswerLooksAtTheLease,
-            Broken::NoCallerFence => Rule::CallerLooksAtTheFence,
+            Broken::EarlyFailover => Rule::FailoverWaitsForLease,
+            Broken::NoLeaseCheck => Rule::GateChecksLease,
+            Broken::LateResponse => Rule::ResponseChecksLease,
+            Broken::NoCallerFence => Rule::CallerChecksFence,
             Broken::SecondAttempt => Rule::NoSecondAttempt,
             Broken::EarlySeal => Rule::SealWaitsForCalls,
-            Broken::ForgottenAnswers => Rule::AnswersTravel,
+            Broken::ForgottenResponses => Rule::DedupeCacheMoves,
             Broken::NoFence => Rule::FenceIsChecked,
             Broken::UnsealedCopy => Rule::CopyIsNamed,
             Broken::OldRoute => Rule::EpochsRise,
@@ -263,13 +263,13 @@ struct Sums {
     simulated_ms: u64,
     calls: Calls,
     hops: Hops,
-    answers: u64,
+    responses: u64,
     outages: Reported,
     waits: Waits,
     moves_asked: u64,
     given_up: (u64, u64),
     moves: u64,
-    take_overs: u64,
+    failovers: u64,
     splits: u64,
     faults: BTreeMap<String, u64>,
     sprung: u64,
@@ -301,16 +301,16 @@ impl Sums {
         sums.made += hops.made;
         sums.onwards += hops.onwards;
         sums.longest = sums.longest.max(hops.longest);
-        self.answers += report.answers;
+        self.responses += report.responses;
         self.outages.by_module += report.outages.by_module;
         self.outages.by_leader += report.outages.by_leader;
-        self.waits.most = self.waits.most.max(report.waits.most);
+        self.waits.max = self.waits.max.max(report.waits.max);
         self.waits.longest_ms = self.waits.longest_ms.max(report.waits.longest_ms);
         self.moves_asked += report.moves_asked;
         self.given_up.0 += report.given_up.0;
         self.given_up.1 += report.given_up.1;
         self.moves += report.moves;
-        self.take_overs += report.take_overs;
+        self.failovers += report.failovers;
         self.splits += report.splits;
         self.sprung += report.sprung;
         self.starts += report.starts;
@@ -342,21 +342,21 @@ impl fmt::Display for Sums {
             f,
             "              {made} hops between nodes, {onwards} of them onwards, {longest} in a row at the most"
         )?;
-        writeln!(f, "              {} looks at an answer", self.answers)?;
+        writeln!(f, "              {} looks at an answer", self.responses)?;
         let Reported { by_module, by_leader } = self.outages;
         writeln!(
             f,
             "              outages over a lease: status named the module in {by_module}, no leader in {by_leader}"
         )?;
-        let Waits { most, longest_ms } = self.waits;
+        let Waits { max, longest_ms } = self.waits;
         writeln!(
             f,
-            "              {most} waited at a time for one module at one node, for {longest_ms} ms at the most"
+            "              {max} waited at a time for one module at one node, for {longest_ms} ms at the most"
         )?;
         writeln!(
             f,
             "moves         {} asked for, {} made; {} take-overs",
-            self.moves_asked, self.moves, self.take_overs
+            self.moves_asked, self.moves, self.failovers
         )?;
         let (asked, given_up) = self.given_up;
         writeln!(f, "              {asked} asked to be given up, {given_up} were")?;

@@ -43,9 +43,9 @@ pub enum Link {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quality {
     /// At the least.
-    pub least: f64,
+    pub min: f64,
     /// At the most; most are nearer to the least.
-    pub most: f64,
+    pub max: f64,
     /// Of datagrams, from 0 to 1.
     pub loss: f64,
 }
@@ -301,9 +301,9 @@ impl Network {
         if from == to {
             return MS / 20;
         }
-        let Quality { least, most, .. } = self.quality.get(&(from, to)).copied().unwrap_or(self.usual);
+        let Quality { min, max, .. } = self.quality.get(&(from, to)).copied().unwrap_or(self.usual);
         let share: f64 = self.random.random();
-        ((least + (most - least) * share * share * share) * MS as f64) as u64
+        ((min + (max - min) * share * share * share) * MS as f64) as u64
     }
 
     fn is_current(&self, end: &End) -> bool {
@@ -731,7 +731,7 @@ mod tests {
 
     use super::*;
 
-    const QUALITY: Quality = Quality { least: 1.0, most: 2.0, loss: 0.0 };
+    const QUALITY: Quality = Quality { min: 1.0, max: 2.0, loss: 0.0 };
 
     fn machines() -> (Shared, IpAddr, IpAddr) {
         let network = Shared::new(1, QUALITY);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::app::CALL;
 
 /// The longest way.
-const MOST_HOPS: u8 = 3;
+const MAX_HOPS: u8 = 3;
 
 /// The sums of a run.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl Paths {
             format!("{node} sends {call} for `{module}` to {to}: its hops and epoch were {came:?}, and are {goes:?}");
         if !is_so {
             Some(format!("{way}; and nobody has sent it there so"))
-        } else if goes.0 != came.0 + 1 || goes.0 > MOST_HOPS || (came.0 > 0 && goes.1 <= came.1) {
+        } else if goes.0 != came.0 + 1 || goes.0 > MAX_HOPS || (came.0 > 0 && goes.1 <= came.1) {
             Some(way)
         } else {
             None

@@ -3,7 +3,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
-use outpost::{BoxError, Context, Restart};
+use outpost::{BoxError, Context, RestartPolicy};
 
 use crate::{app::Admit, book};
 
@@ -39,7 +39,7 @@ fn survive(left: &mut u32) -> Result<(), BoxError> {
 /// The seed makes this start fail.
 pub fn start(ctx: &Context, admit: Admit) -> Result<Admit, BoxError> {
     with(admit.module, |pulse| survive(&mut pulse.failed_starts))?;
-    ctx.supervise("pulse", Restart::Always, move || async move {
+    ctx.supervise("pulse", RestartPolicy::Always, move || async move {
         loop {
             admit.note("its task");
             with(admit.module, |pulse| survive(&mut pulse.crashes).map(|()| pulse.last_ms = book::now_ms()))?;

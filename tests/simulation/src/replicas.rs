@@ -46,7 +46,7 @@ pub fn modules() -> [Module; 2] {
 /// Returns the placement document that makes `crew` a pool.
 #[must_use]
 pub fn document() -> String {
-    format!("[module.{CREW}]\nkind = 'pool'\nmin = 1\nmax = 3\nidle = '2s'\nconcurrency = {SEATS}")
+    format!("[module.{CREW}]\nkind = 'pool'\nmin = 1\nmax = 3\nidle_timeout = '2s'\nconcurrency = {SEATS}")
 }
 
 /// Returns what the two modules lack to be well. `live` has the nodes that run.
@@ -122,18 +122,18 @@ pub async fn call(name: String, board: Arc<Board>, orders: Rc<RefCell<Orders>>) 
                 _ => CrewClient::new(channel).append(request).await,
             }
         });
-        let answer = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
+        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
         orders.borrow_mut().under_way -= 1;
-        match &answer {
-            Ok(answer) if answer.get_ref().id != id => {
-                book::violation("INV-5", format!("{id} got the answer of {}", answer.get_ref().id));
+        match &response {
+            Ok(response) if response.get_ref().id != id => {
+                book::violation("INV-5", format!("{id} got the answer of {}", response.get_ref().id));
             }
             Err(status) if calm => {
                 book::violation("I11", format!("{id} at {node} failed although no fault is left: {status}"));
             }
             _ => {}
         }
-        book::ended(&id, clients::end_of(&answer.map(drop)));
+        book::ended(&id, clients::end_of(&response.map(drop)));
         sleep(Duration::from_millis(rand::random_range(0..120))).await;
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     app::{MODULES, MOVED, SERVICES},
     book::{self, Calls, Violation},
     chaos::{Chaos, Fault},
-    clients::{self, Habit, MOST_WAITING, Orders},
+    clients::{self, Habit, MAX_WAITING, Orders},
     interpose,
     machine::{Machine, Names, set_right_time},
     network::{Counts, MS, Quality, Shared},
@@ -66,7 +66,7 @@ pub struct Plan {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Waits {
     /// How many did at a time, at one node.
-    pub most: usize,
+    pub max: usize,
     /// How long one did.
     pub longest_ms: u64,
 }
@@ -87,7 +87,7 @@ pub struct Report {
     /// How they went from node to node.
     pub hops: Hops,
     /// Answers that were looked at.
-    pub answers: u64,
+    pub responses: u64,
     /// Outages of more than a lease, each of which `status` has reported.
     pub outages: status::Reported,
     /// How calls waited.
@@ -99,7 +99,7 @@ pub struct Report {
     /// Moves that were made.
     pub moves: u64,
     /// Changes of the owner without a move.
-    pub take_overs: u64,
+    pub failovers: u64,
     /// Splits that were made.
     pub splits: u64,
     /// Faults by kind.
@@ -130,7 +130,7 @@ struct World {
     starts: u64,
     leaders: BTreeMap<u64, usize>,
     /// How long a call may wait for a module.
-    call_wait: Duration,
+    max_call_wait: Duration,
     lease: Duration,
     waits: Waits,
 }
@@ -140,8 +140,8 @@ impl World {
         let nodes = random.random_range(3..=5);
         let far = random.random_bool(0.3);
         let usual = Quality {
-            least: if far { 5.0 } else { 0.1 },
-            most: if far { random.random_range(10.0..60.0) } else { random.random_range(0.5..5.0) },
+            min: if far { 5.0 } else { 0.1 },
+            max: if far { random.random_range(10.0..60.0) } else { random.random_range(0.5..5.0) },
             loss: if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..0.02) },
         };
         let network = Shared::new(random.random(), usual);
@@ -152,18 +152,18 @@ impl World {
             true => (random.random_range(100..=150), random.random_range(5..=8)),
             false => (random.random_range(100..=500), random.random_range(6..=16)),
         };
-        let call_wait = random.random_range(1..6);
+        let max_call_wait = random.random_range(1..6);
         let settings = [
             ("cluster.seeds", Site::seeds(nodes)),
             ("cluster.initial_voters", r#"["n1", "n2", "n3"]"#.to_owned()),
             ("cluster.gossip_interval", format!("{gossip_ms}ms")),
-            ("cluster.gossip_phi", phi.to_string()),
-            ("cluster.lease", format!("{lease}s")),
+            ("cluster.phi_threshold", phi.to_string()),
+            ("cluster.lease_duration", format!("{lease}s")),
             ("cluster.move_timeout", format!("{}s", random.random_range(2..30))),
             ("cluster.drain_timeout", format!("{}s", random.random_range(1..20))),
-            ("cluster.max_rebalancing", random.random_range(0..=2).to_string()),
-            ("cluster.call_wait", format!("{call_wait}s")),
-            ("cluster.max_waiting_calls", MOST_WAITING.to_string()),
+            ("cluster.max_rebalance_moves", random.random_range(0..=2).to_string()),
+            ("cluster.max_call_wait", format!("{max_call_wait}s")),
+            ("cluster.max_waiting_calls", MAX_WAITING.to_string()),
             ("store.url", simulation::STORE.to_owned()),
             ("store.timeout", "1s".to_owned()),
             ("checkpoints.url", simulation::CHECKPOINTS.to_owned()),
@@ -175,11 +175,11 @@ impl World {
         let orders = Rc::new(RefCell::new(Orders::default()));
         clients.start(std::future::pending::<()>);
         let random = StdRng::seed_from_u64(random.random());
-        let call_wait = Duration::from_secs(call_wait);
+        let max_call_wait = Duration::from_secs(max_call_wait);
         let lease = Duration::from_secs(lease);
         let leaders = BTreeMap::new();
         let waits = Waits::default();
-        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, call_wait, lease, waits }
+        Self { now: 0, network, names, random, sites, clients, orders, starts: 0, leaders, max_call_wait, lease, waits }
     }
 
     fn call(&mut self, clients: usize, pause_ms: u64, favourite: &'static str) {
@@ -250,13 +250,14 @@ impl World {
                     admit.push(site.index);
                 }
             }
-            self.waits.most = self.waits.most.max(seen.waiting);
+            self.waits.max = self.waits.max.max(seen.waiting);
             self.waits.longest_ms = self.waits.longest_ms.max(seen.waited[0].as_millis() as u64);
-            if seen.waiting > MOST_WAITING || seen.waited[0] > self.call_wait + LATE || seen.waited[1] > LONGEST_CALL {
+            if seen.waiting > MAX_WAITING || seen.waited[0] > self.max_call_wait + LATE || seen.waited[1] > LONGEST_CALL
+            {
                 let Seen { waiting, waited, .. } = seen;
                 let text = format!(
-                    "{waiting} calls wait at {} for a module, for {:?}, or {:?} for its start; {MOST_WAITING} may, for {:?}",
-                    site.name, waited[0], waited[1], self.call_wait
+                    "{waiting} calls wait at {} for a module, for {:?}, or {:?} for its start; {MAX_WAITING} may, for {:?}",
+                    site.name, waited[0], waited[1], self.max_call_wait
                 );
                 book::violation("I10", text);
             }
@@ -370,7 +371,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(panic.to_string());
     }));
     simulation::break_rule(plan.broken);
-    simulation::watch(Watch { calls: book::hops, answers: book::passes });
+    simulation::watch(Watch { calls: book::hops, responses: book::passes });
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut world = World::new(&mut random, data);
     for site in world.sites.iter_mut() {
@@ -381,7 +382,7 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
     let mut report = Report { seed: plan.seed, nodes: world.sites.len(), ..Report::default() };
     let given_up = Rc::new(Cell::new(0_u64));
     story(&mut world, &mut chaos, plan, &mut random, &mut report, &given_up);
-    let (moves, take_overs) = book::changes();
+    let (moves, failovers) = book::changes();
     let violation = book::first_violation();
     let calls = book::calls();
     if let Some(violation) = &violation {
@@ -394,11 +395,11 @@ pub fn run(plan: &Plan, data: &Path) -> Report {
         simulated_ms: world.now / MS,
         calls,
         hops: book::ways(),
-        answers: book::answers(),
+        responses: book::responses(),
         outages: status::reported(),
         waits: world.waits,
         moves,
-        take_overs,
+        failovers,
         splits: book::shards().1,
         faults: std::mem::take(&mut chaos.counts),
         sprung: chaos.sprung,
@@ -455,7 +456,7 @@ fn story(
                 false => report.moves_asked += 1,
             }
             let given_up = Rc::clone(given_up);
-            sites[order.at].ask(order, move |answer| match answer {
+            sites[order.at].ask(order, move |response| match response {
                 Ok(index) if gives_up => {
                     given_up.set(given_up.get() + 1);
                     book::given_up(module, index);
@@ -503,7 +504,7 @@ fn fine() -> bool {
 
 /// Runs until the cluster serves all modules.
 fn begin(world: &mut World) {
-    let begun_by = world.now + BEGIN;
+    let started_by = world.now + BEGIN;
     while fine() {
         world.tick();
         // The log ignores a document that is in force, so the site may apply it again.
@@ -512,7 +513,7 @@ fn begin(world: &mut World) {
         }
         match world.missing() {
             None => break,
-            Some(missing) if world.now >= begun_by => book::violation("a cluster begins", missing),
+            Some(missing) if world.now >= started_by => book::violation("a cluster begins", missing),
             Some(_) => {}
         }
     }

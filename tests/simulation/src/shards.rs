@@ -51,7 +51,7 @@ struct Notes {
     /// The shard, the epoch and the key of each method that runs.
     writers: BTreeSet<(String, u64, u32)>,
     /// The answered calls of each module and key, with their epochs.
-    answered: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
+    responded: BTreeMap<(&'static str, u32), Vec<(String, u64)>>,
     /// The answered calls that have set a reminder.
     promised: Vec<KeyedEntry>,
     /// The calls that were dropped although no move, restart or stop had begun, by their shard, epoch and key.
@@ -68,7 +68,7 @@ pub fn modules() -> [Module; 2] {
     let tally =
         async |ctx: Context, lists: Entities<List>| Ok::<_, BoxError>(TallyServer::new(lists.serve(Shard(ctx))));
     let vault = async |ctx: Context, lists: Entities<List>, pushed: Topic<Pushed>| {
-        let lists = lists.idle(Duration::from_millis(80));
+        let lists = lists.idle_timeout(Duration::from_millis(80));
         Ok::<_, BoxError>(VaultServer::new(lists.serve(Vault { shard: Shard(ctx), pushed })))
     };
     [
@@ -218,7 +218,7 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
             Habit::Insists => status::FAIR_DEADLINE,
         };
         request.set_timeout(limit);
-        let earlier = NOTES.with_borrow(|notes| notes.answered.get(&(module, key)).cloned()).unwrap_or_default();
+        let earlier = NOTES.with_borrow(|notes| notes.responded.get(&(module, key)).cloned()).unwrap_or_default();
         book::sent(&id, node.ip());
         orders.borrow_mut().under_way += 1;
         let calling = timeout(limit, async {
@@ -227,9 +227,9 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
                 _ => VaultClient::new(channel).append(request).await,
             }
         });
-        let answer = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
+        let response = calling.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("gave up")));
         orders.borrow_mut().under_way -= 1;
-        let outcome = answer.map(|listed| answered(module, entry, listed.get_ref(), &earlier));
+        let outcome = response.map(|listed| responded(module, entry, listed.get_ref(), &earlier));
         book::ended(&id, clients::end_of(&outcome));
         let error = outcome.as_ref().err().filter(|status| status.code() != PLANNED);
         let is_outage = status::call_ended(Target { node, module, key: Some(key) }, limit, error);
@@ -241,14 +241,19 @@ pub async fn call(name: String, habit: Habit, board: Arc<Board>, orders: Rc<RefC
     }
 }
 
-fn answered(module: &'static str, entry: KeyedEntry, Listed { ids, shard, epoch }: &Listed, earlier: &[(String, u64)]) {
+fn responded(
+    module: &'static str,
+    entry: KeyedEntry,
+    Listed { ids, shard, epoch }: &Listed,
+    earlier: &[(String, u64)],
+) {
     // A take-over may lose what was only in memory.
     let kept_since = book::truth(shard).filter(|_| module == TALLY).map_or(0, |record| record.fence);
     if let Some((lost, at)) = earlier.iter().find(|(id, at)| *at >= kept_since && !ids.contains(id)) {
         book::violation("I3", format!("{lost} was answered at epoch {at}, and `{shard}` lacks it at epoch {epoch}"));
     }
     NOTES.with_borrow_mut(|notes| {
-        notes.answered.entry((module, entry.key)).or_default().push((entry.id.clone(), *epoch));
+        notes.responded.entry((module, entry.key)).or_default().push((entry.id.clone(), *epoch));
         notes.promised.extend(entry.reminds.then(|| echo(&entry)));
     });
 }

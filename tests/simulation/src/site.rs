@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use outpost::{Sources, simulation::Observer};
+use outpost::{ConfigSources, simulation::Observer};
 use outpost_proto::admin::v1::{
     AbortMoveRequest, ApplyRequest, Document, MoveRequest, SplitRequest, admin_client::AdminClient,
 };
@@ -204,16 +204,16 @@ impl Site {
         true
     }
 
-    fn sources(&self) -> Sources {
+    fn sources(&self) -> ConfigSources {
         let ip = self.ip();
-        let sources = Sources::default()
+        let sources = ConfigSources::default()
             .set("node.name", &self.name)
             .set("node.data_dir", &self.data_dir.display().to_string())
             .set("ingress.listen", &format!("{ip}:{INGRESS}"))
-            .set("ingress.plaintext_beyond_loopback", "true")
+            .set("ingress.allow_plaintext", "true")
             .set("admin.listen", &format!("127.0.0.1:{ADMIN}"))
             .set("cluster.listen", &format!("{ip}:{CLUSTER}"))
-            .set("cluster.plaintext_beyond_loopback", "true");
+            .set("cluster.allow_plaintext", "true");
         self.settings.iter().fold(sources, |sources, (key, value)| sources.set(key, value))
     }
 
@@ -328,7 +328,7 @@ impl Site {
 
     /// Has an operator at this node ask for a move, or give up the one that is under way. The answer is the index of the
     /// entry that did it.
-    pub fn ask(&mut self, order: Order, answered: impl FnOnce(Result<u64, String>) + 'static) {
+    pub fn ask(&mut self, order: Order, responded: impl FnOnce(Result<u64, String>) + 'static) {
         let board = std::sync::Arc::clone(&self.machine.board);
         self.machine.spawn(async move {
             let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), ADMIN);
@@ -344,7 +344,7 @@ impl Site {
                 };
                 Ok(changed?.into_inner().index)
             };
-            answered(match tokio::time::timeout(Duration::from_secs(15), asking).await {
+            responded(match tokio::time::timeout(Duration::from_secs(15), asking).await {
                 Ok(Ok(index)) => Ok(index),
                 Ok(Err(status)) => Err(status.message().to_owned()),
                 Err(_) => Err("no answer in time".to_owned()),

@@ -259,7 +259,7 @@ pub async fn rival() {
 async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result<u64, FenceError> {
     // The node's own fence would report to its supervisor, from the store's thread of events.
     let fence = Fence::detached(LEDGER, &cluster, epoch).expect("the names are valid");
-    let (done, answer) = oneshot::channel();
+    let (done, response) = oneshot::channel();
     let long = id.is_some() && rand::random_ratio(1, 16);
     let now_ms = book::now_ms();
     book::lists(|lists| {
@@ -267,8 +267,8 @@ async fn at_the_store(cluster: String, epoch: u64, id: Option<String>) -> Result
         let at = now_ms + rand::random_range(1..way);
         lists.under_way.push(Sent { at, fence, epoch, id, node: me(), done });
     });
-    match answer.await {
-        Ok(answer) => answer,
+    match response.await {
+        Ok(response) => response,
         // The store never drops one.
         Err(_) => std::future::pending().await,
     }
@@ -304,7 +304,7 @@ struct Owned {
 }
 
 /// An answer: the epoch, the node and the place in the list.
-type Answer = (u64, String, u64);
+type Observed = (u64, String, u64);
 
 /// What is known of the lists, and the store of the ledger.
 #[derive(Debug, Default)]
@@ -322,7 +322,7 @@ pub struct Lists {
     /// Who has read the last of a module's state, and when.
     read: BTreeMap<&'static str, (String, u64)>,
     /// The first answer that each call got.
-    answers: BTreeMap<String, (&'static str, Answer)>,
+    responses: BTreeMap<String, (&'static str, Observed)>,
     /// Whether some of what is sent to the store is on its way for long.
     pub slow: bool,
     /// The store: what is on its way to it, its epoch, and what it holds.
@@ -398,23 +398,23 @@ impl Lists {
     }
 
     /// A call has been answered.
-    pub fn answered(&mut self, module: &'static str, appended: &Appended) {
-        let answer: Answer = (appended.epoch, appended.node.clone(), appended.place);
-        let Some((_, first)) = self.answers.get(&appended.id).cloned() else {
-            self.answers.insert(appended.id.clone(), (module, answer));
+    pub fn responded(&mut self, module: &'static str, appended: &Appended) {
+        let response: Observed = (appended.epoch, appended.node.clone(), appended.place);
+        let Some((_, first)) = self.responses.get(&appended.id).cloned() else {
+            self.responses.insert(appended.id.clone(), (module, response));
             if module == LEDGER && self.stored.iter().filter(|id| **id == appended.id).count() != 1 {
                 self.violated("I3", format!("{} was acknowledged by the ledger, and is not there once", appended.id));
             }
             return;
         };
-        let one = first.0.min(answer.0);
-        let other = first.0.max(answer.0);
-        if first != answer && !self.lost(module, one, other) {
-            let text = format!("{} was answered {first:?}, and then {answer:?}, by `{module}`", appended.id);
+        let one = first.0.min(response.0);
+        let other = first.0.max(response.0);
+        if first != response && !self.lost(module, one, other) {
+            let text = format!("{} was answered {first:?}, and then {response:?}, by `{module}`", appended.id);
             self.violated("I4", text);
         }
         // The entry is the later one's.
-        self.answers.insert(appended.id.clone(), (module, answer));
+        self.responses.insert(appended.id.clone(), (module, response));
     }
 
     /// Whether a call is one of a list: those are checked here.
@@ -458,11 +458,12 @@ impl Lists {
     /// What was acknowledged up to an epoch is in the list of a later one, once. (I3)
     fn acknowledged(&mut self, module: &str, before: u64, epoch: u64, entries: &[String]) {
         let there: BTreeSet<&String> = entries.iter().collect();
-        let missing = self.answers.iter().find(|(id, (of, answer))| {
-            *of == module && answer.0 <= before && !self.lost(module, answer.0, epoch) && !there.contains(id)
+        let missing = self.responses.iter().find(|(id, (of, response))| {
+            *of == module && response.0 <= before && !self.lost(module, response.0, epoch) && !there.contains(id)
         });
-        if let Some((id, (_, answer))) = missing {
-            let text = format!("{id} was acknowledged by `{module}` as {answer:?}, and is not there at epoch {epoch}");
+        if let Some((id, (_, response))) = missing {
+            let text =
+                format!("{id} was acknowledged by `{module}` as {response:?}, and is not there at epoch {epoch}");
             self.violated("I3", text);
         } else if there.len() != entries.len() {
             self.violated("I3", format!("`{module}` has an entry twice at epoch {epoch}"));
@@ -489,13 +490,13 @@ impl Lists {
         for Sent { fence, epoch, id, node, done, .. } in
             self.under_way.extract_if(.., |sent| sent.at <= now_ms).collect::<Vec<_>>()
         {
-            let answer = match &id {
+            let response = match &id {
                 Some(id) => self.write(&fence, epoch, id),
                 None => self.raise(&fence, epoch).map(|()| 0),
             };
-            added.extend(id.filter(|_| answer.is_ok()).map(|id| (id, node)));
+            added.extend(id.filter(|_| response.is_ok()).map(|id| (id, node)));
             // Whoever sent it may have ended.
-            let _ = done.send(answer);
+            let _ = done.send(response);
         }
         added
     }

@@ -66,16 +66,16 @@ fn regression_seeds_pass() {
 fn simulation_detects_each_broken_rule() {
     let rules = [
         // A call is let in, or one that was already inside is answered.
-        ("early-take-over", SEEDS, ["INV-1", "I5"]),
+        ("early-failover", SEEDS, ["INV-1", "I5"]),
         ("no-lease-check", SEEDS, ["INV-1", "I5"]),
         // A node also stops the tasks of a module by this check, so the simulation may notice a task first.
-        ("late-answer", MANY, ["INV-1", "I5"]),
+        ("late-response", MANY, ["INV-1", "I5"]),
         // Usually nobody waits for an answer for so long that somebody else has taken over.
         ("no-caller-fence --with mute", SEEDS, ["I5"; 2]),
         // Which call is seen first to be made again: one that has an answer by then, or one that was said not to have run.
         ("second-attempt", SEEDS, ["INV-2", "I7"]),
         ("early-seal", SEEDS, ["I3"; 2]),
-        ("forgotten-answers", SEEDS, ["I4"; 2]),
+        ("forgotten-responses", SEEDS, ["I4"; 2]),
         ("no-fence", SEEDS, ["I6"; 2]),
         // Its node takes it for one that somebody else serves, and lets nobody in; or somebody is let in.
         ("unsealed-copy", MANY, ["I9", "I11"]),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outpost_proto::admin::v1::{Changed, ClusterModule, Movement};
+use outpost_proto::admin::v1::{Changed, ClusterModule, MoveStatus};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ pub(super) struct MoveEnd {
     pub(super) epoch: u64,
     pub(super) elapsed: Option<Duration>,
     /// The last state of the move while it was under way.
-    pub(super) movement: Option<Movement>,
+    pub(super) movement: Option<MoveStatus>,
     /// The facts from the move's events.
     pub(super) moved: Option<FinishedMove>,
 }
@@ -47,7 +47,7 @@ impl Course {
     }
 
     /// Sets the time at which this command requested the move.
-    pub(super) fn begun_at(self, began: Instant) -> Self {
+    pub(super) fn started_at(self, began: Instant) -> Self {
         Self { began: Some(began), ..self }
     }
 
@@ -79,7 +79,7 @@ impl Course {
 
     pub(super) async fn is_there(&self, output: DataOutput, epoch: u64, out: &mut Output) -> Result<(), CliError> {
         match output {
-            DataOutput::Json => out.print_json(&self.json("already", epoch, json!({}))).await,
+            DataOutput::Json => out.print_json(&self.json("unchanged", epoch, json!({}))).await,
             DataOutput::Table => out.print(&format!("{} is on {} already (epoch {epoch})", self.module, self.to)).await,
         }
     }
@@ -89,7 +89,7 @@ impl Course {
         let to = &self.to;
         let id = self.id();
         match output {
-            DataOutput::Json => out.print_json(&self.json("under-way", self.epoch, json!({"id": id}))).await,
+            DataOutput::Json => out.print_json(&self.json("in-progress", self.epoch, json!({"id": id}))).await,
             DataOutput::Table => out.print(&format!("{module} is on its way{} to {to} (move {id})", self.from())).await,
         }
     }
@@ -97,7 +97,7 @@ impl Course {
     /// Reports that a replicated module has left all other nodes.
     pub(super) async fn is_alone(&self, output: DataOutput, out: &mut Output) -> Result<(), CliError> {
         let Self { module, to, .. } = self;
-        let text = format!("{module} runs on {to} alone; `outpost scale {module} every` gives it all nodes");
+        let text = format!("{module} runs on {to} alone; `outpost module scale {module} every` gives it all nodes");
         match output {
             DataOutput::Json => out.print_json(&self.json("moved", self.epoch, json!({"epoch": null}))).await,
             DataOutput::Table => out.print(&text).await,
@@ -117,7 +117,7 @@ impl Course {
                     "elapsed_ms": took.map(|took| took.as_millis()),
                     "bytes": size,
                     "waited": waited,
-                    "cut": moved.as_ref().and_then(FinishedMove::cut),
+                    "cancelled": moved.as_ref().and_then(FinishedMove::cut),
                     "event": moved.as_ref().map(|moved| &moved.text),
                 });
                 out.print_json(&self.json("moved", *epoch, more)).await
@@ -151,7 +151,7 @@ impl Course {
         }
         let how = match outcome {
             "aborted" => "the move was given up: ",
-            "taken-over" => "the module was taken over: ",
+            "failed-over" => "the module was taken over: ",
             "replicated" => "the module has several hosts now: ",
             _ => "",
         };
@@ -166,7 +166,7 @@ pub(super) async fn given_up(
     changed: Changed,
     out: &mut Output,
 ) -> Result<(), CliError> {
-    let movement = module.movement.as_ref();
+    let movement = module.active_move.as_ref();
     match output {
         DataOutput::Json => {
             let mut value = json!(changed);

@@ -15,7 +15,7 @@ function hostColumns(nodes) {
 function slowest({ slowest, modules }) {
   const module = modules.find((it) => it.name === slowest?.name);
   const title = module ? ["Slowest by its own time: ", link(module.name), ` on ${hosts(module.hosts)}`] : "No calls to time";
-  return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.why.map((text) => h("p", {}, text)));
+  return h("section", { class: "card", id: "slowest" }, h("h2", {}, title), slowest?.explanation.map((text) => h("p", {}, text)));
 }
 
 function node({ name, state: word, role, cordoned, version, modules, cpu }) {

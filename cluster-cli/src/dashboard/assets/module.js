@@ -63,12 +63,12 @@ function deliveries(all) {
 }
 
 export function modulePage(data, matches) {
-  const { name, kind, epoch, movement, ...module } = data.module;
+  const { name, kind, epoch, active_move: move, ...module } = data.module;
   const calls = (side) => data.calls.filter((it) => it[side] === name && matches(it.method));
-  const spent = data.why?.length > 0 && [...data.why, [bar(data.profile, data.profile.mean_seconds, 260), legend()]];
+  const spent = data.explanation?.length > 0 && [...data.explanation, [bar(data.profile, data.profile.mean_seconds, 260), legend()]];
   return [
     h("h1", {}, `${name} on ${hosts(module.hosts)}`),
-    quiet(state(module.state), movement && ` to ${movement.to} (${movement.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
+    quiet(state(module.state), move && ` to ${move.to} (${move.phase})`, `; ${kind}, state: ${module.class}, epoch ${epoch}`),
     problems(module.problems),
     quiet(module.loss ?? ""),
     h("section", { class: "card" }, (spent || ["No calls to time."]).map((text) => h("p", {}, text))),

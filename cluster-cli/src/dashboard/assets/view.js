@@ -111,7 +111,7 @@ export function events(all) {
     ["Event", (it) => h("code", {}, it.kind)],
     ["About", (it) => (it.module ? link(it.module) : it.node)],
     ["What, and why", (it) => it.text],
-    ["By", (it) => it.by],
+    ["By", (it) => it.author],
   ];
   return table(columns, all.toReversed());
 }

@@ -3,7 +3,7 @@ fullnameOverride: shop
 image:
   repository: registry.example.org/shop
   digest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
-tool:
+cli:
   image:
     repository: registry.example.org/outpost
     digest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
@@ -13,9 +13,9 @@ cluster: {name: shop, initialVoters: 5}
 stopTimeoutSeconds: 45
 settings:
   log: {format: json, filter: "info,shop=debug"}
-  cluster: {lease: 10s, gossip_phi: 12.5, max_waiting_calls: 20000}
+  cluster: {lease_duration: 10s, phi_threshold: 12.5, max_waiting_calls: 20000}
   ingress: {allowed_origins: ["https://shop.example"]}
-  callers: {tokens: {leeway: 10s}}
+  auth: {jwt: {leeway: 10s}}
   modules:
     cart: {max_carts: 5000000}
     pricing:
@@ -28,13 +28,13 @@ trust:
     issuer: {name: outpost, kind: ClusterIssuer}
     attributes: {csi.cert-manager.io/renew-before: 8h}
   gossipKeys: {secretName: shop-gossip}
-  revocations: {secretName: shop-revoked, key: lists.pem}
+  crl: {secretName: shop-revoked, key: lists.pem}
 operator: {name: deploy}
 operators:
   deploy: {scope: admin}
   alice: {scope: operate, modules: [cart, catalog]}
-ingress: {tls: {secretName: shop-tls, clientAuthorities: {secretName: shop-clients}, clientRevocations: {secretName: shop-clients}}}
-callers:
+ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients}, clientCRL: {secretName: shop-clients}}}
+auth:
   policy:
     catalog: {clients: [anyone]}
     payment: {modules: [checkout]}
@@ -43,7 +43,7 @@ callers:
       modules: [checkout]
       methods:
         shop.v1.Orders/Watch: {clients: ["scope:orders", "certificate:spiffe://example.org/backoffice/*"]}
-  tokens:
+  jwt:
     issuer: https://id.example.org
     audiences: [shop, "https://shop.example"]
     algorithms: [ES256, PS256]

@@ -1,6 +1,6 @@
 # A placement, with the certificate of its operator in a Secret of its own.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
-tool: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
+cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 cluster: {name: shop}
 trust: {secret: {name: shop-trust}, gossipKeys: {secretName: shop-gossip, key: keys}}
 operator: {name: deploy, secretName: shop-deploy}

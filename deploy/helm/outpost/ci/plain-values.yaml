@@ -1,6 +1,6 @@
 # A trial: no certificates, one node, no disk.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
-tool: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
+cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 replicas: 1
 trust: {mode: none}
 ingress: {plaintext: true}

@@ -1,6 +1,6 @@
 # Nodes that find each other through EndpointSlices, as a service account that was there before.
 image: {repository: registry.example.org/shop, tag: 1.0.0}
-tool: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
+cli: {image: {repository: registry.example.org/outpost, tag: 1.0.0}}
 cluster: {discovery: endpointslices}
 trust: {secret: {name: shop-trust}}
 operator: {name: deploy, secretName: shop-deploy}

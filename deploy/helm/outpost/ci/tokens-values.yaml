@@ -2,4 +2,4 @@
 image: {repository: registry.example.org/shop, tag: 1.0.0}
 trust: {secret: {name: shop-trust}}
 ingress: {plaintext: true}
-callers: {tokens: {issuer: "https://id.example.org", audiences: [shop], keys: {configMapName: shop-issuer}}}
+auth: {jwt: {issuer: "https://id.example.org", audiences: [shop], keys: {configMapName: shop-issuer}}}

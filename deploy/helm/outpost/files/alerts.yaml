@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} modules are nowhere: no node may host them, or none is left"
-          description: Calls of them wait, and then fail. `outpost status` names them, `outpost why MODULE` says why.
+          description: Calls of them wait, and then fail. `outpost status` names them, `outpost module describe MODULE` says why.
       - alert: OutpostModuleDegraded
         expr: max by (job, namespace) (outpost_cluster_modules{state="degraded"}) > 0
         for: 5m
@@ -19,7 +19,7 @@ groups:
           summary: "{{ $value }} modules lack hosts"
           description: >-
             A module that one node hosts at a time is not served at all: its node is dead, and no other takes it. One with
-            several hosts has fewer than it should. `outpost status` names them, `outpost why MODULE` says why.
+            several hosts has fewer than it should. `outpost status` names them, `outpost module describe MODULE` says why.
       - alert: OutpostNotJoined
         expr: outpost_joined == 0
         for: 10m
@@ -51,7 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} voters can't be reached"
-          description: One more may cost the quorum. `outpost voters` names them.
+          description: One more may cost the quorum. `outpost cluster voters` names them.
       - alert: OutpostModuleFailed
         expr: max by (job, namespace, instance, module) (outpost_module_instance{state="failed"}) == 1
         for: 5m
@@ -72,21 +72,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "module {{ $labels.module }} has dead letters of kind {{ $labels.kind }}"
-          description: They wait for an operator. `outpost deliveries MODULE --dead` has the errors.
+          description: They wait for an operator. `outpost delivery list MODULE --dead-letters` has the errors.
       - alert: OutpostDeliveriesLate
         expr: max by (job, namespace, module, kind, target) (outpost_deliveries_lag_seconds{kind!="job"}) > 60
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "module {{ $labels.module }} has late deliveries of kind {{ $labels.kind }}"
-          description: The receiver fails, is missing or is too slow. `outpost deliveries` has the last error.
+          description: The receiver fails, is missing or is too slow. `outpost delivery list` has the last error.
       - alert: OutpostJobFailing
         expr: max by (job, namespace, module, target) (outpost_deliveries_lag_seconds{kind="job"}) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "job {{ $labels.target }} of module {{ $labels.module }} is failing"
-          description: This lasts until a run succeeds. `outpost deliveries MODULE` has the last error.
+          description: This lasts until a run succeeds. `outpost delivery list MODULE` has the last error.
       - alert: OutpostModuleErrors
         expr: >-
           sum by (job, namespace, module) (
@@ -129,7 +129,7 @@ groups:
             One that is issued for a day should have been replaced by now. The new files are taken up without a restart:
             docs/security.md.
       - alert: OutpostFilesUnusable
-        expr: outpost_trust_files_unusable > 0
+        expr: outpost_trust_invalid_files > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -138,10 +138,10 @@ groups:
       - alert: OutpostGossipForged
         expr: >-
           sum by (job, namespace, instance) (
-            rate(outpost_gossip_dropped_datagrams_total{reason=~"not_authentic|unknown_key|not_sealed"}[10m])
+            rate(outpost_gossip_dropped_datagrams_total{reason=~"auth_failed|unknown_key|unencrypted"}[10m])
           ) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} gets gossip that nobody with a key of the cluster has sealed"
-          description: A node has other keys (`outpost nodes -o wide` shows whose), or somebody tries.
+          description: A node has other keys (`outpost node list -o wide` shows whose), or somebody tries.

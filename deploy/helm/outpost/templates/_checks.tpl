@@ -10,8 +10,8 @@
 {{- if not (or $values.image.tag $values.image.digest) -}}
 {{- fail "image.tag or image.digest is missing: which version of the image" -}}
 {{- end -}}
-{{- if and $values.tool.image.repository (not (or $values.tool.image.tag $values.tool.image.digest)) -}}
-{{- fail "tool.image.tag or tool.image.digest is missing: which version of the tool's image" -}}
+{{- if and $values.cli.image.repository (not (or $values.cli.image.tag $values.cli.image.digest)) -}}
+{{- fail "cli.image.tag or cli.image.digest is missing: which version of the tool's image" -}}
 {{- end -}}
 
 {{- if not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" $full) -}}
@@ -65,8 +65,8 @@
 {{- end -}}
 
 {{- if eq $values.trust.mode "none" -}}
-{{- if $values.trust.revocations.secretName -}}
-{{- fail "trust.revocations needs trust.mode secret or csi: without certificates there is nothing to revoke" -}}
+{{- if $values.trust.crl.secretName -}}
+{{- fail "trust.crl needs trust.mode secret or csi: without certificates there is nothing to revoke" -}}
 {{- end -}}
 {{- if $values.operators -}}
 {{- fail "operators needs trust.mode secret or csi: the jobs of this chart show certificates, and have no tokens" -}}
@@ -82,43 +82,43 @@
 {{- if and $values.ingress.tls.secretName $values.ingress.plaintext -}}
 {{- fail "ingress.plaintext is true, and ingress.tls.secretName is set: choose one" -}}
 {{- end -}}
-{{- $authorities := $values.ingress.tls.clientAuthorities -}}
+{{- $authorities := $values.ingress.tls.clientCA -}}
 {{- if and $authorities.required (not $authorities.secretName) -}}
-{{- fail "ingress.tls.clientAuthorities.required is true, and nobody could show a certificate that is believed: set ingress.tls.clientAuthorities.secretName, a Secret with the certificates of those who may sign" -}}
+{{- fail "ingress.tls.clientCA.required is true, and nobody could show a certificate that is believed: set ingress.tls.clientCA.secretName, a Secret with the certificates of those who may sign" -}}
 {{- end -}}
-{{- if and $values.ingress.tls.clientRevocations.secretName (not $authorities.secretName) -}}
-{{- fail "ingress.tls.clientRevocations needs ingress.tls.clientAuthorities: without, clients are asked for no certificate" -}}
+{{- if and $values.ingress.tls.clientCRL.secretName (not $authorities.secretName) -}}
+{{- fail "ingress.tls.clientCRL needs ingress.tls.clientCA: without, clients are asked for no certificate" -}}
 {{- end -}}
 {{- if and $authorities.secretName (not $values.ingress.tls.secretName) -}}
-{{- fail "ingress.tls.clientAuthorities needs TLS: set ingress.tls.secretName, a Secret with tls.crt and tls.key, and leave ingress.plaintext false" -}}
+{{- fail "ingress.tls.clientCA needs TLS: set ingress.tls.secretName, a Secret with tls.crt and tls.key, and leave ingress.plaintext false" -}}
 {{- end -}}
 
-{{- $tokens := $values.callers.tokens -}}
+{{- $tokens := $values.auth.jwt -}}
 {{- if or (include "outpost.hasTokens" .) $tokens.algorithms $tokens.scopesClaim -}}
 {{- if not $tokens.issuer -}}
-{{- fail "callers.tokens.issuer is missing: the one whose tokens are believed, as their claim iss says, such as https://id.example.org" -}}
+{{- fail "auth.jwt.issuer is missing: the one whose tokens are believed, as their claim iss says, such as https://id.example.org" -}}
 {{- end -}}
 {{- if not $tokens.audiences -}}
-{{- fail (printf "callers.tokens.audiences is missing: whom tokens have to be for, as their claim aud says, such as [%s]" $full) -}}
+{{- fail (printf "auth.jwt.audiences is missing: whom tokens have to be for, as their claim aud says, such as [%s]" $full) -}}
 {{- end -}}
 {{- if not $tokens.keys.configMapName -}}
-{{- fail (printf "callers.tokens.keys.configMapName is missing: the ConfigMap with the issuer's keys, a JWK Set. To make one:\n\n  kubectl create configmap %s-issuer -n %s --from-file=%s=keys.json" $full .Release.Namespace $tokens.keys.key) -}}
+{{- fail (printf "auth.jwt.keys.configMapName is missing: the ConfigMap with the issuer's keys, a JWK Set. To make one:\n\n  kubectl create configmap %s-issuer -n %s --from-file=%s=keys.json" $full .Release.Namespace $tokens.keys.key) -}}
 {{- end -}}
 {{- end -}}
 {{- if not (include "outpost.hasTokens" .) -}}
-{{- with include "outpost.firstNamed" (list $values.callers.policy (list "token" "scope")) -}}
-{{- fail (printf "callers.policy: %s, and no token is believed: set callers.tokens.issuer, audiences and keys.configMapName" .) -}}
+{{- with include "outpost.firstNamed" (list $values.auth.policy (list "token" "scope")) -}}
+{{- fail (printf "auth.policy: %s, and no token is believed: set auth.jwt.issuer, audiences and keys.configMapName" .) -}}
 {{- end -}}
 {{- end -}}
 {{- if not $authorities.secretName -}}
-{{- with include "outpost.firstNamed" (list $values.callers.policy (list "certificate")) -}}
-{{- fail (printf "callers.policy: %s, and clients are asked for no certificate: set ingress.tls.clientAuthorities.secretName" .) -}}
+{{- with include "outpost.firstNamed" (list $values.auth.policy (list "certificate")) -}}
+{{- fail (printf "auth.policy: %s, and clients are asked for no certificate: set ingress.tls.clientCA.secretName" .) -}}
 {{- end -}}
 {{- end -}}
 
 {{- if $values.placement.enabled -}}
-{{- if not $values.tool.image.repository -}}
-{{- fail "placement.enabled needs tool.image.repository: the image of the tool `outpost` that applies it" -}}
+{{- if not $values.cli.image.repository -}}
+{{- fail "placement.enabled needs cli.image.repository: the image of the tool `outpost` that applies it" -}}
 {{- end -}}
 {{- if not (include "outpost.hasOperator" .) -}}
 {{- fail "placement.enabled needs an operator that may apply it: operator.name, and with trust.mode secret operator.secretName, a Secret with NAME.pem, NAME.key (outpost ca issue --operator NAME) and ca.pem" -}}
@@ -156,29 +156,29 @@
   (list "cluster.advertise" "the pod's address is advertised")
   (list "cluster.seeds" "set cluster.seeds of the chart")
   (list "cluster.initial_voters" "set cluster.initialVoters")
-  (list "cluster.plaintext_beyond_loopback" "see trust.mode")
+  (list "cluster.allow_plaintext" "see trust.mode")
   (list "trust.certificate" "see trust.mode")
   (list "trust.key" "see trust.mode")
-  (list "trust.authorities" "see trust.mode")
+  (list "trust.ca" "see trust.mode")
   (list "trust.gossip_keys" "set trust.gossipKeys")
-  (list "trust.revocations" "set trust.revocations of the chart")
+  (list "trust.crl" "set trust.crl of the chart")
   (list "ingress.listen" "the chart sets it")
-  (list "ingress.plaintext_beyond_loopback" "set ingress.plaintext")
-  (list "ingress.tls" "set ingress.tls.secretName, and for clients' certificates ingress.tls.clientAuthorities")
-  (list "callers.mode" "set callers.mode of the chart")
-  (list "callers.policy" "set callers.policy of the chart")
-  (list "callers.tokens.keys" "set callers.tokens.keys of the chart")
-  (list "callers.tokens.issuer" "set callers.tokens.issuer of the chart")
-  (list "callers.tokens.audiences" "set callers.tokens.audiences of the chart")
-  (list "callers.tokens.algorithms" "set callers.tokens.algorithms of the chart")
-  (list "callers.tokens.scopes_claim" "set callers.tokens.scopesClaim")
+  (list "ingress.allow_plaintext" "set ingress.plaintext")
+  (list "ingress.tls" "set ingress.tls.secretName, and for clients' certificates ingress.tls.clientCA")
+  (list "auth.mode" "set auth.mode of the chart")
+  (list "auth.policy" "set auth.policy of the chart")
+  (list "auth.jwt.keys" "set auth.jwt.keys of the chart")
+  (list "auth.jwt.issuer" "set auth.jwt.issuer of the chart")
+  (list "auth.jwt.audiences" "set auth.jwt.audiences of the chart")
+  (list "auth.jwt.algorithms" "set auth.jwt.algorithms of the chart")
+  (list "auth.jwt.scopes_claim" "set auth.jwt.scopesClaim")
   (list "store.url" "it may have a password; set store.secretName")
   (list "admin.enabled" "the chart needs it")
   (list "admin.listen" "see trust.mode")
   (list "admin.operators" "set operators")
   (list "health.listen" "the chart sets it")
   (list "metrics.listen" "set metrics.enabled")
-  (list "metrics.plaintext_beyond_loopback" "set metrics.enabled")
+  (list "metrics.allow_plaintext" "set metrics.enabled")
 -}}
 {{- $parts := splitList "." (index $owned 0) -}}
 {{- $table := $values.settings -}}

@@ -130,11 +130,11 @@ node = "{{ include "outpost.fullname" . }}-nodes:7001"
 {{- if eq .Values.trust.mode "csi" }}
 certificate = "/etc/outpost/operator/tls.crt"
 key = "/etc/outpost/operator/tls.key"
-authorities = "/etc/outpost/operator/ca.crt"
+ca = "/etc/outpost/operator/ca.crt"
 {{- else }}
 certificate = "/etc/outpost/operator/{{ .Values.operator.name }}.pem"
 key = "/etc/outpost/operator/{{ .Values.operator.name }}.key"
-authorities = "/etc/outpost/operator/ca.pem"
+ca = "/etc/outpost/operator/ca.pem"
 {{- end }}
 {{- end -}}
 
@@ -157,7 +157,7 @@ secret:
 
 {{/* Whether nodes check clients' tokens: any of what is required, and `outpost.checks` sees to the rest. */}}
 {{- define "outpost.hasTokens" -}}
-{{- with .Values.callers.tokens -}}
+{{- with .Values.auth.jwt -}}
 {{- if or .issuer .audiences .keys.configMapName -}}yes{{- end -}}
 {{- end -}}
 {{- end -}}

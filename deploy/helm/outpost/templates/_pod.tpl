@@ -119,7 +119,7 @@ spec:
           value: {{ $voters | toJson | squote }}
         {{- end }}
         {{- if not $trusted }}
-        - name: OUTPOST_CLUSTER__PLAINTEXT_BEYOND_LOOPBACK
+        - name: OUTPOST_CLUSTER__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
         - name: OUTPOST_INGRESS__LISTEN
@@ -129,14 +129,14 @@ spec:
           value: /etc/outpost/ingress/tls.crt
         - name: OUTPOST_INGRESS__TLS__KEY
           value: /etc/outpost/ingress/tls.key
-        {{- with $values.ingress.tls.clientAuthorities }}
+        {{- with $values.ingress.tls.clientCA }}
         {{- if .secretName }}
-        - name: OUTPOST_INGRESS__TLS__CLIENT_AUTHORITIES
+        - name: OUTPOST_INGRESS__TLS__CLIENT_CA
           value: /etc/outpost/clients/ca.crt
         {{- end }}
-        {{- if $values.ingress.tls.clientRevocations.secretName }}
-        - name: OUTPOST_INGRESS__TLS__CLIENT_REVOCATIONS
-          value: /etc/outpost/client-revocations/revocations.pem
+        {{- if $values.ingress.tls.clientCRL.secretName }}
+        - name: OUTPOST_INGRESS__TLS__CLIENT_CRL
+          value: /etc/outpost/client-crl/crl.pem
         {{- end }}
         {{- if .required }}
         - name: OUTPOST_INGRESS__TLS__CLIENT_CERTIFICATES
@@ -144,31 +144,31 @@ spec:
         {{- end }}
         {{- end }}
         {{- else }}
-        - name: OUTPOST_INGRESS__PLAINTEXT_BEYOND_LOOPBACK
+        - name: OUTPOST_INGRESS__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
-        {{- if ne $values.callers.mode "enforce" }}
-        - name: OUTPOST_CALLERS__MODE
-          value: {{ $values.callers.mode }}
+        {{- if ne $values.auth.mode "enforce" }}
+        - name: OUTPOST_AUTH__MODE
+          value: {{ $values.auth.mode }}
         {{- end }}
-        {{- if $values.callers.policy }}
-        - name: OUTPOST_CALLERS__POLICY
-          value: /etc/outpost/callers/policy.toml
+        {{- if $values.auth.policy }}
+        - name: OUTPOST_AUTH__POLICY
+          value: /etc/outpost/auth/policy.toml
         {{- end }}
         {{- if $tokens }}
-        {{- with $values.callers.tokens }}
-        - name: OUTPOST_CALLERS__TOKENS__KEYS
+        {{- with $values.auth.jwt }}
+        - name: OUTPOST_AUTH__JWT__KEYS
           value: /etc/outpost/token-keys/keys.json
-        - name: OUTPOST_CALLERS__TOKENS__ISSUER
+        - name: OUTPOST_AUTH__JWT__ISSUER
           value: {{ .issuer | quote }}
-        - name: OUTPOST_CALLERS__TOKENS__AUDIENCES
+        - name: OUTPOST_AUTH__JWT__AUDIENCES
           value: {{ .audiences | toJson | quote }}
         {{- with .algorithms }}
-        - name: OUTPOST_CALLERS__TOKENS__ALGORITHMS
+        - name: OUTPOST_AUTH__JWT__ALGORITHMS
           value: {{ . | toJson | quote }}
         {{- end }}
         {{- with .scopesClaim }}
-        - name: OUTPOST_CALLERS__TOKENS__SCOPES_CLAIM
+        - name: OUTPOST_AUTH__JWT__SCOPES_CLAIM
           value: {{ . | quote }}
         {{- end }}
         {{- end }}
@@ -184,7 +184,7 @@ spec:
         {{- if $values.metrics.enabled }}
         - name: OUTPOST_METRICS__LISTEN
           value: {{ printf "%s:7004" $any | quote }}
-        - name: OUTPOST_METRICS__PLAINTEXT_BEYOND_LOOPBACK
+        - name: OUTPOST_METRICS__ALLOW_PLAINTEXT
           value: "true"
         {{- end }}
         {{- if $trusted }}
@@ -193,13 +193,13 @@ spec:
           value: /etc/outpost/trust/{{ ternary "tls.crt" "$(POD_NAME).pem" $csi }}
         - name: OUTPOST_TRUST__KEY
           value: /etc/outpost/trust/{{ ternary "tls.key" "$(POD_NAME).key" $csi }}
-        - name: OUTPOST_TRUST__AUTHORITIES
+        - name: OUTPOST_TRUST__CA
           value: /etc/outpost/trust/{{ ternary "ca.crt" "ca.pem" $csi }}
         - name: OUTPOST_TRUST__GOSSIP_KEYS
           value: /etc/outpost/gossip/gossip.keys
-        {{- if $values.trust.revocations.secretName }}
-        - name: OUTPOST_TRUST__REVOCATIONS
-          value: /etc/outpost/revocations/revocations.pem
+        {{- if $values.trust.crl.secretName }}
+        - name: OUTPOST_TRUST__CRL
+          value: /etc/outpost/crl/crl.pem
         {{- end }}
         {{- end }}
         {{- if $values.store.secretName }}
@@ -278,14 +278,14 @@ spec:
         - name: gossip
           mountPath: /etc/outpost/gossip
           readOnly: true
-        {{- if $values.trust.revocations.secretName }}
-        - name: revocations
-          mountPath: /etc/outpost/revocations
+        {{- if $values.trust.crl.secretName }}
+        - name: crl
+          mountPath: /etc/outpost/crl
           readOnly: true
         {{- end }}
         {{- end }}
-        {{- if $values.store.authorities.secretName }}
-        - name: store-authorities
+        {{- if $values.store.ca.secretName }}
+        - name: store-ca
           mountPath: /etc/outpost/store
           readOnly: true
         {{- end }}
@@ -299,19 +299,19 @@ spec:
           mountPath: /etc/outpost/ingress
           readOnly: true
         {{- end }}
-        {{- if $values.ingress.tls.clientAuthorities.secretName }}
-        - name: client-authorities
+        {{- if $values.ingress.tls.clientCA.secretName }}
+        - name: client-ca
           mountPath: /etc/outpost/clients
           readOnly: true
         {{- end }}
-        {{- if $values.ingress.tls.clientRevocations.secretName }}
-        - name: client-revocations
-          mountPath: /etc/outpost/client-revocations
+        {{- if $values.ingress.tls.clientCRL.secretName }}
+        - name: client-crl
+          mountPath: /etc/outpost/client-crl
           readOnly: true
         {{- end }}
-        {{- if $values.callers.policy }}
-        - name: callers
-          mountPath: /etc/outpost/callers
+        {{- if $values.auth.policy }}
+        - name: auth
+          mountPath: /etc/outpost/auth
           readOnly: true
         {{- end }}
         {{- if $tokens }}
@@ -348,15 +348,15 @@ spec:
         items:
           - key: {{ $values.trust.gossipKeys.key | quote }}
             path: gossip.keys
-    {{- with $values.trust.revocations }}
+    {{- with $values.trust.crl }}
     {{- if .secretName }}
-    - name: revocations
+    - name: crl
       secret:
         secretName: {{ .secretName | quote }}
         defaultMode: 0440
         items:
           - key: {{ .key | quote }}
-            path: revocations.pem
+            path: crl.pem
     {{- end }}
     {{- end }}
     {{- end }}
@@ -365,9 +365,9 @@ spec:
       configMap:
         name: {{ $full }}-operators
     {{- end }}
-    {{- with $values.store.authorities }}
+    {{- with $values.store.ca }}
     {{- if .secretName }}
-    - name: store-authorities
+    - name: store-ca
       secret:
         secretName: {{ .secretName | quote }}
         defaultMode: 0440
@@ -382,9 +382,9 @@ spec:
         secretName: {{ . | quote }}
         defaultMode: 0440
     {{- end }}
-    {{- with $values.ingress.tls.clientAuthorities }}
+    {{- with $values.ingress.tls.clientCA }}
     {{- if .secretName }}
-    - name: client-authorities
+    - name: client-ca
       secret:
         secretName: {{ .secretName | quote }}
         defaultMode: 0440
@@ -393,28 +393,28 @@ spec:
             path: ca.crt
     {{- end }}
     {{- end }}
-    {{- with $values.ingress.tls.clientRevocations }}
+    {{- with $values.ingress.tls.clientCRL }}
     {{- if .secretName }}
-    - name: client-revocations
+    - name: client-crl
       secret:
         secretName: {{ .secretName | quote }}
         defaultMode: 0440
         items:
           - key: {{ .key | quote }}
-            path: revocations.pem
+            path: crl.pem
     {{- end }}
     {{- end }}
-    {{- if $values.callers.policy }}
-    - name: callers
+    {{- if $values.auth.policy }}
+    - name: auth
       configMap:
-        name: {{ $full }}-callers
+        name: {{ $full }}-auth
     {{- end }}
     {{- if $tokens }}
     - name: token-keys
       configMap:
-        name: {{ $values.callers.tokens.keys.configMapName | quote }}
+        name: {{ $values.auth.jwt.keys.configMapName | quote }}
         items:
-          - key: {{ $values.callers.tokens.keys.key | quote }}
+          - key: {{ $values.auth.jwt.keys.key | quote }}
             path: keys.json
     {{- end }}
     {{- with $values.extraVolumes }}

@@ -20,15 +20,15 @@ data:
   operators.toml: |
     {{- include "outpost.toml" (list "" .Values.operators) | nindent 4 }}
 {{- end }}
-{{- if .Values.callers.policy }}
+{{- if .Values.auth.policy }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "outpost.fullname" . }}-callers
+  name: {{ include "outpost.fullname" . }}-auth
   labels:
     {{- include "outpost.labels" . | nindent 4 }}
 data:
   policy.toml: |
-    {{- include "outpost.toml" (list "" .Values.callers.policy) | nindent 4 }}
+    {{- include "outpost.toml" (list "" .Values.auth.policy) | nindent 4 }}
 {{- end }}

@@ -13,7 +13,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: {{ .Values.placement.attempts }}
+  backoffLimit: {{ .Values.placement.backoffLimit }}
   activeDeadlineSeconds: {{ .Values.placement.deadlineSeconds }}
   ttlSecondsAfterFinished: 86400
   podFailurePolicy:
@@ -30,27 +30,28 @@ spec:
         {{- include "outpost.selector" . | nindent 8 }}
         app.kubernetes.io/component: placement
     spec:
-      {{- include "outpost.toolPod" . | nindent 6 }}
+      {{- include "outpost.cliPod" . | nindent 6 }}
       restartPolicy: Never
       containers:
         - name: apply
-          {{- include "outpost.toolContainer" . | nindent 10 }}
+          {{- include "outpost.cliContainer" . | nindent 10 }}
           args:
+            - placement
             - apply
             - /etc/outpost/placement/placement.json
             - --timeout={{ int .Values.placement.timeoutSeconds }}s
-            - --by={{ .Values.operator.name }}
-            - --why={{ default (printf "release %s, revision %d" .Release.Name .Release.Revision) .Values.placement.why }}
+            - --author={{ .Values.operator.name }}
+            - --reason={{ default (printf "release %s, revision %d" .Release.Name .Release.Revision) .Values.placement.reason }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             {{- toYaml .Values.placement.resources | nindent 12 }}
           volumeMounts:
-            {{- include "outpost.toolMounts" . | nindent 12 }}
+            {{- include "outpost.cliMounts" . | nindent 12 }}
             - name: placement
               mountPath: /etc/outpost/placement
               readOnly: true
       volumes:
-        {{- include "outpost.toolVolumes" . | nindent 8 }}
+        {{- include "outpost.cliVolumes" . | nindent 8 }}
         - name: placement
           configMap:
             name: {{ include "outpost.fullname" . }}-placement

@@ -91,7 +91,7 @@ pub(super) async fn buy(
         card: Some(Card { number: card, expiry_month: 12, expiry_year: 2099 }),
         idempotency_key: Some(key),
     };
-    let order = check::answered("order", shop.checkout.place_order(request).await?.into_inner().order)?;
+    let order = check::required("order", shop.checkout.place_order(request).await?.into_inner().order)?;
     Ok(Redirect::to(&format!("/orders/{}", order.id)))
 }
 

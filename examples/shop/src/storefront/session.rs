@@ -2,7 +2,7 @@
 
 use axum::{Extension, extract::Request, middleware::Next, response::Response};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
-use outpost::web::Remote;
+use outpost::web::ConnectionInfo;
 
 const COOKIE: &str = "session";
 
@@ -14,7 +14,7 @@ pub(super) struct Session {
 
 /// Gives a request the session of its cookie, or a new one.
 pub(super) async fn keep(
-    Extension(remote): Extension<Remote>,
+    Extension(remote): Extension<ConnectionInfo>,
     mut jar: CookieJar,
     mut request: Request,
     next: Next,

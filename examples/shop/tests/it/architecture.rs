@@ -6,10 +6,10 @@ use std::{
     process::{Command, Output},
 };
 
-fn check(folder: &Path) -> std::io::Result<(Option<i32>, String)> {
+fn check(dir: &Path) -> std::io::Result<(Option<i32>, String)> {
     let mut shop = Command::new(env!("CARGO_BIN_EXE_shop"));
     let Output { status, stdout, stderr } =
-        shop.args(["check", "--set", "callers.policy=callers.toml"]).current_dir(folder).output()?;
+        shop.args(["check", "--set", "auth.policy=callers.toml"]).current_dir(dir).output()?;
     Ok((status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned()))
 }
 
@@ -32,14 +32,14 @@ fn planted_violation_fails_with_its_remedy() {
         ("max_fan_out = 6", "max_fan_out = 5", 1, "remove a dependency, or split the module"),
         ("\"cart\"", "\"kart\"", 2, "architecture.toml: there is no module `kart`"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("architecture.toml", include_str!("../../architecture.toml")),
             ("callers.toml", include_str!("../../callers.toml")),
         ] {
-            fs::write(folder.path().join(name), text.replace(old, new)).unwrap();
+            fs::write(dir.path().join(name), text.replace(old, new)).unwrap();
         }
-        let (ended, said) = check(folder.path()).unwrap();
+        let (ended, said) = check(dir.path()).unwrap();
         assert!(ended == Some(code) && said.contains(remedy), "{ended:?}: {said}");
     }
 }

@@ -51,7 +51,7 @@ async fn order(orders: &OrdersHandle, id: &str) -> Result<Order, Status> {
 async fn shard_calls_in_the_name_of_its_module() {
     let policy = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&policy, "catalog.modules = ['cart']").unwrap();
-    let cluster = nodes(1).set("callers.policy", policy.path().to_str().unwrap()).start(shop::app).await;
+    let cluster = nodes(1).set("auth.policy", policy.path().to_str().unwrap()).start(shop::app).await;
     cluster.handle::<CartHandle>("n1").add(mugs(1)).await.unwrap();
 }
 

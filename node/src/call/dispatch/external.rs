@@ -45,9 +45,9 @@ impl Dispatch<'_> {
         let call = ExternalCall { slot, upstream, method, context, location };
         while let Some(subchannel) = upstream.choose(&tried, |server| ejected.contains(&Host::Server(server))) {
             match call.send(&subchannel, among, self.take(search)?).await? {
-                ServerOutcome::Responded(answer) => {
-                    let answer = answer.judged(self.slot, among, self.arrival.requester);
-                    return Ok(Attempt::Response(answer.holding((subchannel, permit))));
+                ServerOutcome::Responded(response) => {
+                    let response = response.judged(self.slot, among, self.arrival.requester);
+                    return Ok(Attempt::Response(response.holding((subchannel, permit))));
                 }
                 // A request that was not sent has the token by now. The next try begins with the original.
                 ServerOutcome::NotTaken { reason } => {

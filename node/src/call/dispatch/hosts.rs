@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use super::{Dispatch, Search, remote_answer};
+use super::{Dispatch, Search, remote_response};
 use crate::{
     call::{
         attempt::{Attempt, Responder, Retry},
@@ -15,7 +15,7 @@ use crate::{
     context::{arrival::Arrival, deadline, headers, message::prepared},
     link::{Link, SendError},
     machine::probes,
-    observe::figures::Locality,
+    observe::stats::Locality,
 };
 
 impl<'a> Dispatch<'a> {
@@ -26,13 +26,13 @@ impl<'a> Dispatch<'a> {
             match hosts.choose(&search.nodes, &self.slot.facts().outliers) {
                 Choice::There(link) => match self.attempt_node(hosts, link, search).await? {
                     Attempt::NotRun(_) => search.nodes.push(link.node.clone()),
-                    answered => return Ok(answered.judged(self.slot, hosts.count(), self.arrival.requester)),
+                    responded => return Ok(responded.judged(self.slot, hosts.count(), self.arrival.requester)),
                 },
                 Choice::Here(local) => {
                     let _counted = hosts.count_here();
                     match self.attempt_here(local, search).await? {
                         Attempt::NotRun(_) => break,
-                        answered => return Ok(answered.judged(self.slot, hosts.count(), self.arrival.requester)),
+                        responded => return Ok(responded.judged(self.slot, hosts.count(), self.arrival.requester)),
                     }
                 }
                 Choice::Nowhere => {
@@ -65,10 +65,10 @@ impl<'a> Dispatch<'a> {
         in_transit.end();
         let reason = match sent {
             Ok(response) => {
-                return Ok(match remote_answer::judge(slot, link, hosts.epoch, self.arrival.hops, response)? {
+                return Ok(match remote_response::judge(slot, link, hosts.epoch, self.arrival.hops, response)? {
                     // That node does not know yet that it serves the module, and has sent the call back.
                     Attempt::NotRun(retry) => search.missed(format!("node `{node}` does not serve it yet"), retry),
-                    answered => answered,
+                    responded => responded,
                 });
             }
             Err(SendError::NotSent(mut request, reason)) => {

@@ -31,32 +31,32 @@ impl<'a> Dispatch<'a> {
     pub(super) async fn attempt_pool(&self, pool: &Arc<Pool>, search: &mut Search<'a>) -> Result<Attempt, Status> {
         // The pool has a queue of its own.
         search.wait = None;
-        let QueueLimits { wait, most, most_bytes } = pool.limits;
+        let QueueLimits { wait, max, max_bytes } = pool.limits;
         let (demand, calls) = pool.enter();
         let until = Instant::now() + wait;
         // The call has had its turn once it has a seat, so its host must not make it wait for its client's share.
         let seated = Dispatch { arrival: Arrival { requester: Requester::default(), ..self.arrival }, ..*self };
         // Each call passes the queue, so it has room for those that will find a free seat.
         let running = (calls - 1).saturating_sub(pool.waiting());
-        let room = (most + self.host_count(pool) * pool.concurrency).saturating_sub(running);
+        let room = (max + self.host_count(pool) * pool.concurrency).saturating_sub(running);
         loop {
             let ticket =
-                pool.queue.join(self.claim(), room).ok_or_else(|| self.refuse(pool, BudgetLimit::Queue(most)))?;
+                pool.queue.join(self.claim(), room).ok_or_else(|| self.refuse(pool, BudgetLimit::Queue(max)))?;
             let outgoing = search.request.remember();
             let since = Instant::now();
             let (seat, share) = tokio::select! {
                 biased;
                 () = sleep_until(until) => return Err(self.refuse(pool, BudgetLimit::Timeout(wait))),
                 () = self.leaves(pool) => return Ok(Attempt::NotRun(Retry::AtOnce)),
-                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), most_bytes) => seat.map_err(|limit| self.refuse(pool, limit))?,
+                seat = ticket.wait(self.seat(pool), |cx| outgoing.read_ahead(cx), max_bytes) => seat.map_err(|limit| self.refuse(pool, limit))?,
             };
             self.slot.facts().observer.metrics.queued(since);
             let Some(seat) = seat else { return Ok(Attempt::NotRun(Retry::AtOnce)) };
             search.why = "its host left while the request was sent".into();
             search.nodes.clear();
-            if let Ok(answer) = seated.attempt_hosts(&seat.host, search).await?.into_answer() {
+            if let Ok(response) = seated.attempt_hosts(&seat.host, search).await?.into_attempt_response() {
                 return Ok(Attempt::Response(
-                    answer
+                    response
                         .judged(self.slot, self.host_count(pool), self.arrival.requester)
                         .holding((seat, share, demand)),
                 ));

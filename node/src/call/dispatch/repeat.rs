@@ -7,7 +7,7 @@ use tonic::{Status, body::Body};
 use super::{Dispatch, Search};
 use crate::{
     call::{
-        attempt::Answer,
+        attempt::AttemptResponse,
         retry::{self, TryOutcome, lost_hosts::LostHosts, pending::RememberedRequest},
         target::Target,
     },
@@ -21,8 +21,8 @@ impl Dispatch<'_> {
     pub(super) async fn repeat(
         &self,
         request: Request,
-        mut first: Option<Result<Answer, Status>>,
-    ) -> Result<Answer, Status> {
+        mut first: Option<Result<AttemptResponse, Status>>,
+    ) -> Result<AttemptResponse, Status> {
         let outgoing = RememberedRequest::new(request);
         let mut tries = retry::Tries::default();
         let mut lost_hosts = LostHosts::default();
@@ -48,27 +48,27 @@ impl Dispatch<'_> {
                 }
             };
             let ended = match found {
-                Ok(answer) => self.whole(answer).await,
+                Ok(response) => self.whole(response).await,
                 Err(status) => Err(status),
             };
-            let pause = match TryOutcome::of(ended.as_ref().map(|answer| answer.response.headers())) {
+            let pause = match TryOutcome::of(ended.as_ref().map(|response| response.response.headers())) {
                 // This try did not run, but an earlier one may have.
                 TryOutcome::NotRun => return lost.unwrap_or(ended),
-                TryOutcome::Answered => {
-                    self.slot.service.retries.answered();
+                TryOutcome::Responded => {
+                    self.slot.service.retries.responded();
                     return ended;
                 }
                 TryOutcome::MayHaveRun => {
                     let fields = ended.as_ref().map_or_else(|it| it.metadata().as_ref(), |it| it.response.headers());
                     lost_hosts.note(fields, self.slot, self.path)?;
-                    let found = self.finds_kept_answers() && began.elapsed() < REPEATED_WITHIN;
+                    let found = self.finds_cached_responses() && began.elapsed() < REPEATED_WITHIN;
                     tries.again(self.method.delivery, found, &self.slot.service.retries)
                 }
             };
             match pause {
                 Some(pause) if self.context.deadline.is_none_or(|deadline| Instant::now() + pause < deadline) => {
                     // The error is in the headers. The rest may hold a permit or a seat, which the next try needs.
-                    lost = Some(ended.map(|answer| Answer::of(answer.response.map(|_| Body::empty()))));
+                    lost = Some(ended.map(|response| AttemptResponse::of(response.response.map(|_| Body::empty()))));
                     tokio::time::sleep(pause).await;
                 }
                 _ => return ended,
@@ -77,23 +77,23 @@ impl Dispatch<'_> {
     }
 
     /// Returns whether the next try meets the answers that the instance of the last one has kept.
-    fn finds_kept_answers(&self) -> bool {
+    fn finds_cached_responses(&self) -> bool {
         match &**self.slot.target() {
             Target::Hosts(hosts) if hosts.replicated => false,
             Target::Pool(_) | Target::External(_) => false,
-            _ => self.slot.facts().answers_travel,
+            _ => self.slot.facts().dedupe_cache_moves,
         }
     }
 
     /// Waits for all of a unary answer from another node, up to the size that is worth remembering. An answer that breaks off
     /// later is lost like one that never came.
-    async fn whole(&self, answer: Answer) -> Result<Answer, Status> {
+    async fn whole(&self, attempt_response: AttemptResponse) -> Result<AttemptResponse, Status> {
         if !self.method.unary {
-            return Ok(answer);
+            return Ok(attempt_response);
         }
-        let Some(from) = &answer.from else { return Ok(answer) };
-        match retry::arrived(answer.response).await {
-            Ok(response) => Ok(Answer { response, ..answer }),
+        let Some(from) = &attempt_response.from else { return Ok(attempt_response) };
+        match retry::arrived(attempt_response.response).await {
+            Ok(response) => Ok(AttemptResponse { response, ..attempt_response }),
             Err(error) => Err(from.broken(self.slot, error.message().to_owned()).into()),
         }
     }

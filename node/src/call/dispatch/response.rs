@@ -14,10 +14,10 @@ use http_body_util::{BodyExt as _, StreamBody};
 use tokio::time::{Instant, Sleep};
 use tonic::{Code, Status, body::Body};
 
-use super::remote_answer::fenced;
+use super::remote_response::fenced;
 use crate::{
     call::{
-        answer::status_trailers, attempt::Responder, ending::InFlight, memory::Reservation, slot::Slot,
+        attempt::Responder, call_response::status_trailers, ending::InFlight, memory::Reservation, slot::Slot,
         stream::request_stream::CallGuard, upload::RequestStream,
     },
     context::{
@@ -47,7 +47,7 @@ pub(crate) struct CallBody {
     /// Whether a body that has to wait counts as a stream, which a move ends early.
     pub(crate) may_be_endless: bool,
     timer: Option<Pin<Box<Sleep>>>,
-    begun: bool,
+    started: bool,
     pub(crate) ongoing: Option<CallGuard>,
     pub(crate) requests: Option<Arc<RequestStream>>,
     /// The room for what another process sends ahead, while the client has yet to take the last frame.
@@ -71,7 +71,7 @@ impl CallBody {
             passes_through: false,
             may_be_endless: true,
             timer: None,
-            begun: false,
+            started: false,
             ongoing: None,
             requests: None,
             backlog: None,
@@ -86,8 +86,8 @@ impl CallBody {
     /// timer.
     fn late(&mut self) -> bool {
         // The first poll needs no clock: the message of a unary call is there by then.
-        let begun = std::mem::replace(&mut self.begun, true);
-        begun && self.context.deadline.is_some_and(|deadline| deadline <= Instant::now())
+        let started = std::mem::replace(&mut self.started, true);
+        started && self.context.deadline.is_some_and(|deadline| deadline <= Instant::now())
     }
 
     /// Returns whether the deadline has passed. If not, the task is woken when it does.
@@ -104,7 +104,7 @@ impl CallBody {
         let error = if stream {
             self.slot.shard().goes_on(epoch)
         } else {
-            CallError::Cut { module: self.slot.module().clone(), epoch }
+            CallError::CancelledByMove { module: self.slot.module().clone(), epoch }
         };
         self.cut(error)
     }
@@ -112,7 +112,7 @@ impl CallBody {
     fn node_stops(&self) -> CallError {
         let module = self.slot.module().clone();
         let is_passing = self.in_flight.as_ref().is_some_and(InFlight::is_passing);
-        if is_passing { CallError::StreamEnds { module } } else { CallError::NodeStops { module } }
+        if is_passing { CallError::StreamClosed { module } } else { CallError::NodeStopping { module } }
     }
 
     /// Ends a stream in the middle, with a status in its trailers.
@@ -168,7 +168,7 @@ impl CallBody {
             },
             Ok(Poll::Ready(Some(Ok(mut frame)))) => {
                 let counts = match (&self.pass, &self.from) {
-                    (Some(pass), _) => self.slot.shard().may_answer(pass),
+                    (Some(pass), _) => self.slot.shard().may_respond(pass),
                     (None, Some(Responder::Node(_, epoch))) => fenced(&self.slot, *epoch),
                     (None, _) => Ok(()),
                 };

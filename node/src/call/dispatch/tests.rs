@@ -18,7 +18,7 @@ const CALL_WAIT: Duration = Duration::from_secs(10);
 
 fn nowhere() -> Arc<Slot> {
     let mut facts = ModuleFacts::plain(ModuleName::parse("echo").unwrap());
-    Arc::get_mut(&mut facts).unwrap().queue_limits = QueueLimits { wait: CALL_WAIT, most: 1, most_bytes: 1 << 20 };
+    Arc::get_mut(&mut facts).unwrap().queue_limits = QueueLimits { wait: CALL_WAIT, max: 1, max_bytes: 1 << 20 };
     let slot = Slot::starting("test.Echo".to_owned(), facts, Arc::default());
     slot.set(Target::Nowhere("its node is gone".into()));
     Arc::new(slot)
@@ -31,9 +31,9 @@ fn call(slot: &Arc<Slot>) -> IncomingCall {
 /// Returns how long a call takes to fail, if it is held up for `before` until it first waits.
 async fn time_to_fail(call: IncomingCall, before: Duration) -> Duration {
     let began = Instant::now();
-    let answer = call.serve();
+    let response = call.serve();
     sleep(before).await;
-    assert_eq!(code_in(answer.await.headers()), Some(Code::Unavailable));
+    assert_eq!(code_in(response.await.headers()), Some(Code::Unavailable));
     began.elapsed()
 }
 

@@ -10,7 +10,7 @@ use tonic::{Code, Status, body::Body};
 use super::NOT_SENT;
 use crate::{
     call::{
-        attempt::{Answer, Attempt, Responder},
+        attempt::{Attempt, AttemptResponse, Responder},
         external::{ExternalCall, ServerOutcome},
         outliers::Host,
     },
@@ -42,7 +42,8 @@ impl ExternalCall<'_> {
         };
         let among = upstream.count();
         let request = request.map(|_| Body::new(Full::new(message)));
-        let ServerOutcome::Responded(Answer { response, from, .. }) = self.send(&subchannel, among, request).await?
+        let ServerOutcome::Responded(AttemptResponse { response, from, .. }) =
+            self.send(&subchannel, among, request).await?
         else {
             return Ok(NOT_SENT);
         };
@@ -50,8 +51,8 @@ impl ExternalCall<'_> {
         let mut reply =
             reply.map_err(|error| Responder::External(subchannel.server).broken(slot, error.message().to_owned()))?;
         if message_of(&reply.body).is_none() || !reply.trailers.as_ref().is_some_and(frame::is_ok) {
-            let answer = Answer { from, ..Answer::of(reply.into_response()) };
-            return Ok(Attempt::Response(answer.judged(slot, among, requester)));
+            let attempt_response = AttemptResponse { from, ..AttemptResponse::of(reply.into_response()) };
+            return Ok(Attempt::Response(attempt_response.judged(slot, among, requester)));
         }
         outliers.note(slot.module(), || Host::Server(subchannel.server), Code::Ok, among);
         reply.headers.remove(header::CONTENT_LENGTH);

@@ -12,12 +12,12 @@ use tonic::{Status, metadata::MetadataMap};
 use super::NOT_SENT;
 use crate::{
     call::{
-        attempt::{Answer, Attempt},
+        attempt::{Attempt, AttemptResponse},
         slot::Slot,
         target::Target,
     },
     context::{
-        direct_answer::as_from_wire,
+        direct_response::as_from_wire,
         headers,
         message::{PREFIX, Request},
     },
@@ -53,13 +53,13 @@ impl LocalAttempt<'_> {
         // A large message takes long in any method.
         let is_small = self.message.len() <= Lane::Small.max_size();
         let is_watched = is_small && task.is_watched();
-        let quickness = if is_watched { self.slot.service.quickness(self.admission.path) } else { None };
-        match quickness {
-            Some(method) if method.is_quick() => task.step_aside().await,
+        let inline_tracker = if is_watched { self.slot.service.inline_tracker(self.admission.path) } else { None };
+        match inline_tracker {
+            Some(method) if method.runs_inline() => task.step_aside().await,
             _ => task.leave().await,
         }
         let running = pin!(self.run(request));
-        match quickness {
+        match inline_tracker {
             Some(method) => Arc::clone(method).around(running).await,
             None => running.await,
         }
@@ -91,8 +91,8 @@ impl LocalAttempt<'_> {
         let mut response = match execution.run(EncodedWork { service, path: admission.path, request }).await? {
             Ok(response) => response,
             Err(status) => {
-                let answer = Answer::of(as_from_wire(status).into_http());
-                return Ok(Attempt::Response(Answer { pass: Some(execution.pass), ..answer }));
+                let attempt_response = AttemptResponse::of(as_from_wire(status).into_http());
+                return Ok(Attempt::Response(AttemptResponse { pass: Some(execution.pass), ..attempt_response }));
             }
         };
         let epoch = execution.pass.epoch();

@@ -22,7 +22,7 @@ use crate::{
         web::{self, Page},
     },
     host::{fair_queue::Claim, gate::Pass, local::GrpcService},
-    observe::{figures::Source, observation::Callee, recorder::CallLocation},
+    observe::{observation::Callee, recorder::CallLocation, stats::Source},
 };
 
 /// A request without a body, which the policy allows.
@@ -63,7 +63,7 @@ impl PageCall<'_> {
             poll_fn(|cx| {
                 let polled = running.as_mut().poll(cx);
                 if polled.is_pending() && self.in_flight.poll_cut(cx).is_ready() {
-                    return Poll::Ready(Err(CallError::NodeStops { module: slot.module().clone() }.into()));
+                    return Poll::Ready(Err(CallError::NodeStopping { module: slot.module().clone() }.into()));
                 }
                 polled
             })
@@ -80,7 +80,7 @@ impl PageCall<'_> {
         let (mut head, body) = response.into_parts();
         let route = web::take_route(&mut head, &verb);
         let page = Page::of_response(&head, &verb, route.as_deref());
-        recorder.answered(page, |route| slot.service.route(route));
+        recorder.responded(page, |route| slot.service.route(route));
         recorder.close(web::error::code_of(page.status));
         let mut body = CallBody::new(body, Arc::clone(slot), path.clone(), context);
         body.may_be_endless = page.is_endless;

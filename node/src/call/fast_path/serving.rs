@@ -6,7 +6,7 @@ use arc_swap::Guard;
 use bytes::Bytes;
 use http::{HeaderMap, uri::PathAndQuery};
 use outpost_proto::{
-    cluster::v1::{MuxAnswer, MuxCall, MuxOwner, mux_answer::Trailers},
+    cluster::v1::{MuxCall, MuxOwner, MuxReply, mux_reply::Trailers},
     options::MethodDelivery,
     shard::AsKey as _,
 };
@@ -22,7 +22,7 @@ use crate::{
         caller::BaggageGuard,
         compression::ENCODING,
         deadline,
-        direct_answer::as_from_wire,
+        direct_response::as_from_wire,
         message::{self, PREFIX, Reply, message_of},
         origin::Origin,
         requester::Requester,
@@ -112,7 +112,7 @@ impl MuxExecution {
     ///
     /// # Cancel safety
     /// Dropping the future ends the call.
-    pub(crate) async fn run(&mut self) -> Option<MuxAnswer> {
+    pub(crate) async fn run(&mut self) -> Option<MuxReply> {
         let Self { slot, target, call, request, pass } = self;
         let MuxRequest { context, claim, fields, message, arrived, .. } = request;
         let local = target.here()?;
@@ -137,20 +137,20 @@ impl MuxExecution {
                 call.body = Bytes::new();
                 let metadata = MetadataMap::from_headers(mem::take(fields));
                 let request = Request::from_parts(metadata, extensions, mem::take(message));
-                let answer = execution.run(EncodedWork { service, path, request }).await?;
-                Ok::<_, Status>(Some(encode(call.id, shard, pass.insert(execution.pass), answer)))
+                let response = execution.run(EncodedWork { service, path, request }).await?;
+                Ok::<_, Status>(Some(encode(call.id, shard, pass.insert(execution.pass), response)))
             });
             deadline::within(context.deadline, running).await
         };
-        let (code, answer) = match ended {
-            Ok(Some((code, answer))) => (code, Some(answer)),
+        let (code, response) = match ended {
+            Ok(Some((code, response))) => (code, Some(response)),
             // No instance has admitted the call, so only its span tells of this attempt.
             Ok(None) => (Code::Unavailable, None),
             // An error that is not the module's names no owner.
-            Err(status) => (status.code(), Some(frame::answer(call.id, Reply::of(status)))),
+            Err(status) => (status.code(), Some(frame::to_mux_reply(call.id, Reply::of(status)))),
         };
         recorder.close(code);
-        answer
+        response
     }
 
     /// Returns the call as it has come.
@@ -160,8 +160,8 @@ impl MuxExecution {
 
     /// Returns the response for an answer that is too large for the shared stream. The caller fetches it. The module's
     /// answer counts only if the module may still answer by then.
-    pub(crate) fn large(self, answer: MuxAnswer) -> Box<message::Response> {
-        let response = frame::response(answer);
+    pub(crate) fn large(self, mux_reply: MuxReply) -> Box<message::Response> {
+        let response = frame::response(mux_reply);
         let response = response.unwrap_or_else(|malformed| Status::internal(malformed.to_string()).into_http());
         let path = PathAndQuery::from_maybe_shared(self.call.path).unwrap_or_else(|_| PathAndQuery::from_static("/"));
         Box::new(response.map(|body| {
@@ -174,18 +174,18 @@ impl MuxExecution {
 
 /// Returns the code of a module's answer, and the answer as the shared stream carries it.
 #[inline]
-fn encode(id: u64, shard: &Shard, pass: &Pass, answer: Result<Response<Bytes>, Status>) -> (Code, MuxAnswer) {
+fn encode(id: u64, shard: &Shard, pass: &Pass, result: Result<Response<Bytes>, Status>) -> (Code, MuxReply) {
     let owner = Some(MuxOwner { epoch: pass.epoch().0, fence: shard.fence().0 });
-    match answer {
+    match result {
         Ok(mut response) => {
             shard.prepare_response(pass.epoch(), &mut response, |message| Some(message));
             let headers = frame::fields(response.metadata().as_ref());
             let body = response.into_inner();
-            (Code::Ok, MuxAnswer { id, headers, body, trailers: Some(Trailers::Ok(true)), owner, http_status: 0 })
+            (Code::Ok, MuxReply { id, headers, body, trailers: Some(Trailers::Ok(true)), owner, http_status: 0 })
         }
         Err(status) => {
             let status = as_from_wire(status);
-            (status.code(), MuxAnswer { owner, ..frame::answer(id, Reply::of(status)) })
+            (status.code(), MuxReply { owner, ..frame::to_mux_reply(id, Reply::of(status)) })
         }
     }
 }

@@ -79,7 +79,7 @@ impl EncodedService for Echo {
                     yield_now().await;
                 }
                 if self.cuts.update(Ordering::SeqCst, Ordering::SeqCst, |cuts| cuts.saturating_sub(1)) > 0 {
-                    return Err(CallError::Cut { module: module(), epoch: Epoch(1) }.into_inside_status());
+                    return Err(CallError::CancelledByMove { module: module(), epoch: Epoch(1) }.into_inside_status());
                 }
                 let thread = std::thread::current();
                 Ok(Response::new(format!("{} from {}", request.get_ref(), thread.name().unwrap_or_default())))
@@ -102,7 +102,7 @@ fn module() -> ModuleName {
 
 fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
     let mut facts = ModuleFacts::plain(module());
-    Arc::get_mut(&mut facts).unwrap().quick = LIMIT;
+    Arc::get_mut(&mut facts).unwrap().inline_threshold = LIMIT;
     let slot = Slot::starting("test.Echo".to_owned(), facts, Arc::default());
     slot.service
         .deliveries
@@ -112,7 +112,7 @@ fn slot(delivery: Delivery, target: Target) -> Arc<Slot> {
 }
 
 fn limiter(queue: usize) -> Arc<Limiter> {
-    Limiter::new(1, QueueLimits { wait: LIMIT, most: queue, most_bytes: 1 << 20 })
+    Limiter::new(1, QueueLimits { wait: LIMIT, max: queue, max_bytes: 1 << 20 })
 }
 
 /// A caller and a host, with a link between them.
@@ -155,8 +155,8 @@ impl Nodes {
         let mut request = Request::new(text.to_owned());
         let call = route.begin::<(), _>(PATH, &mut request)?;
         let codec = ProstCodec::default();
-        let answer = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
-        timeout(LIMIT, answer).await.unwrap().map(Response::into_inner)
+        let response = call.message::<(), _, _, _>(request, codec, |(), _| unreachable!("the module is elsewhere"));
+        timeout(LIMIT, response).await.unwrap().map(Response::into_inner)
     }
 
     /// Makes a call as the ingress does, and returns the body of its answer.
@@ -189,12 +189,12 @@ async fn call_waits_for_its_permit_on_the_fast_path() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
     let permit = limiter.try_acquire(Claim::default()).unwrap();
-    let (answer, ()) = tokio::join!(nodes.call(), async {
+    let (response, ()) = tokio::join!(nodes.call(), async {
         until_one_waits(&limiter).await;
         assert_eq!(nodes.runs(), 0, "the module ran without a permit");
         drop(permit);
     });
-    assert!(answer.unwrap().starts_with("hello"));
+    assert!(response.unwrap().starts_with("hello"));
     assert_eq!(nodes.fallbacks(), 0);
 }
 
@@ -213,11 +213,11 @@ async fn queued_call_follows_its_slot_to_the_general_path() {
     let limiter = limiter(1);
     let nodes = Nodes::start(Delivery::Once, Some(Arc::clone(&limiter)), None).await;
     let _permit = limiter.try_acquire(Claim::default()).unwrap();
-    let (answer, ()) = tokio::join!(nodes.call(), async {
+    let (response, ()) = tokio::join!(nodes.call(), async {
         until_one_waits(&limiter).await;
         nodes.host.set(Target::Local(Local::new(None, Box::new(GeneralPath))));
     });
-    assert_eq!(answer.unwrap_err().code(), FELL_BACK);
+    assert_eq!(response.unwrap_err().code(), FELL_BACK);
     assert_eq!(nodes.runs(), 0);
 }
 
@@ -225,8 +225,8 @@ async fn queued_call_follows_its_slot_to_the_general_path() {
 async fn fast_path_crosses_to_the_threads_of_a_module() {
     let executor = Executor::new(Threads::for_module("own", 1).unwrap(), Threads::current());
     let nodes = Nodes::start(Delivery::Once, None, Some(executor)).await;
-    let answer = nodes.call().await.unwrap();
-    assert!(answer.contains("own"), "{answer}");
+    let response = nodes.call().await.unwrap();
+    assert!(response.contains("own"), "{response}");
     assert_eq!(nodes.fallbacks(), 0);
 }
 
@@ -294,14 +294,14 @@ impl Here {
             task: CallTask::of_stream(&streams, place),
             ..IncomingCall::new(Arc::clone(&self.slot), request)
         };
-        let (answer, answered) = oneshot::channel();
-        streams.execute(call.serve().map(|response| drop(answer.send(response))));
+        let (response_tx, responded) = oneshot::channel();
+        streams.execute(call.serve().map(|response| drop(response_tx.send(response))));
         // The connection is polled only once. So a call that neither ends there nor leaves is never answered.
         let connection = ConnectionTask::new(pending::<()>(), streams.clone()).boxed();
         let mut connection = Arc::new(Standby::default()).run(connection, streams).boxed();
         assert!((&mut connection).now_or_never().is_none());
-        let is_inline = !answered.is_empty();
-        (is_inline, code_in(timeout(LIMIT, answered).await.unwrap().unwrap().headers()))
+        let is_inline = !responded.is_empty();
+        (is_inline, code_in(timeout(LIMIT, responded).await.unwrap().unwrap().headers()))
     }
 }
 
@@ -310,9 +310,9 @@ async fn call_stays_in_the_task_of_its_connection_only_if_it_is_small_and_ready_
     // The call of a shard begins with its connection, since nobody knows yet where the shard is.
     for place in [StreamPlace::Aside, StreamPlace::WithConnection] {
         let here = Here::new(Delivery::Once);
-        let is_quick = || first_place(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlace::Aside;
-        assert!(!is_quick());
-        while !is_quick() {
+        let runs_inline = || first_place(&here.slot, PATH, here.slot.service.deliveries.of(PATH)) == StreamPlace::Aside;
+        assert!(!runs_inline());
+        while !runs_inline() {
             assert_eq!(here.call(place, "hello").await, (false, None));
         }
         assert_eq!(here.call(place, "hello").await, (true, None));

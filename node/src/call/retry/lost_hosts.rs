@@ -34,7 +34,7 @@ impl LostHosts {
             first.name, host.name
         );
         slot.facts().suspect.set(Suspicion { method: method.to_owned(), text });
-        Err(CallError::HostsLost { module: slot.module().clone(), method: method.to_owned() })
+        Err(CallError::PoisonCall { module: slot.module().clone(), method: method.to_owned() })
     }
 }
 

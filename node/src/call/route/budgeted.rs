@@ -11,7 +11,7 @@ use super::HandleCall;
 use crate::{
     context::{
         deadline,
-        direct_answer::{CallFuture, as_from_wire},
+        direct_response::{CallFuture, as_from_wire},
         origin::Origin,
     },
     host::{
@@ -20,7 +20,7 @@ use crate::{
         fair_queue::Claim,
         local::Local,
     },
-    observe::{figures::Locality, recorder::CallLocation},
+    observe::{recorder::CallLocation, stats::Locality},
 };
 
 type AnyMessage = Box<dyn Any + Send>;
@@ -92,11 +92,11 @@ impl HandleCall<'_> {
             let guard = RunGuard(self);
             let ended = deadline::within(self.deadline, pin!(execution.run(work))).await;
             mem::forget(guard);
-            let answer = ended.map_err(Status::from).and_then(|answer| answer.map_err(as_from_wire));
-            if let Err(status) = &answer {
+            let result = ended.map_err(Status::from).and_then(|result| result.map_err(as_from_wire));
+            if let Err(status) = &result {
                 self.failed(status.code());
             }
-            let mut response = answer?;
+            let mut response = result?;
             self.slot.shard().prepare_response(execution.pass.epoch(), &mut response, |_| None);
             self.outcome(Code::Ok);
             Ok(response)

@@ -17,7 +17,7 @@ use super::HandleCall;
 use crate::{
     call::target::Target,
     context::{
-        direct_answer::{CallFuture, as_from_wire},
+        direct_response::{CallFuture, as_from_wire},
         error::CallError,
     },
     host::{
@@ -108,7 +108,7 @@ impl<T> Future for DirectCall<'_, T> {
                 Err(panic) => return this.fail(panic),
             };
         if polled.is_ready()
-            && let Err(refusal) = this.gate.may_answer()
+            && let Err(refusal) = this.gate.may_respond()
         {
             return this.refuse(refusal);
         }

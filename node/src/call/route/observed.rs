@@ -11,9 +11,9 @@ use crate::{
     call::slot::Slot,
     context::{CallContext, origin::Origin},
     observe::{
-        figures::{Locality, Source, sample},
         interceptor::Interceptor,
         observation::{CallStart, Sample},
+        stats::{Locality, Source, sample},
     },
 };
 
@@ -63,7 +63,7 @@ impl Route {
         let unary = slot.service.deliveries.of(path).unary;
         let sample = Sample { series: slot.service.series(path, self.caller()), weight, unary };
         let observation = observed.of_handle(sample, || slot.target().callee());
-        let begun = observation.context(outer).enter(|| {
+        let started = observation.context(outer).enter(|| {
             if let Some(interceptors) = &self.interceptors {
                 observation
                     .intercept(interceptors, metadata.as_mut(), Extensions::default())
@@ -71,10 +71,10 @@ impl Route {
             }
             self.enter(slot, path, Some(&mut *metadata).filter(|metadata| !metadata.is_empty()))
         });
-        if let Err(status) = &begun {
+        if let Err(status) = &started {
             observation.outcome(status.code());
         }
-        let mut call = begun?;
+        let mut call = started?;
         call.observation = Some(observation);
         let extensions = if is_direct(&call) { call.serve_directly(metadata)? } else { Extensions::default() };
         Ok((call, extensions))

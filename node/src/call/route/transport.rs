@@ -16,7 +16,7 @@ use tonic::{Code, Extensions, Status, body::Body, client::Grpc, codec::Codec, me
 use crate::{
     BoxError,
     call::{
-        answer::CallAnswer,
+        call_response::CallResponse,
         incoming::{self, FirstAttempt, IncomingCall},
         slot::Slot,
         stream::request_stream::{self, CallEnd},
@@ -24,7 +24,7 @@ use crate::{
         upload::Upload,
     },
     context::message::{PREFIX, Reply, Request, Response, code_in, message_of, prefixed},
-    observe::{figures::Source, observation::Observation},
+    observe::{observation::Observation, stats::Source},
 };
 
 /// The transport of a handle's tonic client, for one call.
@@ -90,17 +90,17 @@ impl Transport {
         drop(message);
         let request = grpc_request(path.clone(), metadata, Body::new(Full::new(encoded.clone())));
         let call = IncomingCall { upload: Upload::Whole(encoded), ..way.call(request) };
-        let (fields, message) = match call.answer().await {
-            CallAnswer::Message { fields, message, .. } => (fields, message.slice(PREFIX..)),
-            CallAnswer::Response(response) => {
+        let (fields, message) = match call.respond().await {
+            CallResponse::Message { fields, message, .. } => (fields, message.slice(PREFIX..)),
+            CallResponse::Response(response) => {
                 let reply = Reply::read(response).await;
                 let is_ok =
                     reply.status == StatusCode::OK && reply.trailers.as_ref().and_then(code_in) == Some(Code::Ok);
                 let message = if is_ok { message_of(&reply.body) } else { None };
                 let Some(message) = message else {
                     // tonic knows what each other answer means.
-                    let answered = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
-                    let mut client = Grpc::new(answered).max_decoding_message_size(usize::MAX);
+                    let responded = tower::service_fn(move |_| ready(Ok::<_, Infallible>(reply.response())));
+                    let mut client = Grpc::new(responded).max_decoding_message_size(usize::MAX);
                     return Box::pin(client.unary(tonic::Request::new(Req::default()), path, codec)).await;
                 };
                 let Reply { mut headers, trailers, .. } = reply;

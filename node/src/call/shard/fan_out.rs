@@ -14,13 +14,13 @@ use tonic::{Code, Status, body::Body};
 
 use super::first_message;
 use crate::{
-    call::{answer::status_trailers, dispatch::Dispatch, incoming::IncomingCall},
+    call::{call_response::status_trailers, dispatch::Dispatch, incoming::IncomingCall},
     context::{
         arrival::Arrival,
         message::{self, Request, Response, framed_size},
         origin::Origin,
     },
-    observe::figures::Locality,
+    observe::stats::Locality,
 };
 
 /// Sends a call to each shard in `range`. Dropping the response ends all of these calls.
@@ -30,9 +30,9 @@ pub(crate) fn each<'a>(
     mut request: Request,
 ) -> BoxFuture<'a, Result<Response, Status>> {
     Box::pin(async move {
-        let most = call.slot.router().map_or(0, |router| router.max_message);
+        let max = call.slot.router().map_or(0, |router| router.max_message);
         let mut body = BytesMut::new();
-        if let Some(message) = first_message::peek(&mut request, most).await? {
+        if let Some(message) = first_message::peek(&mut request, max).await? {
             message::put_prefix(message.len(), &mut body);
             body.extend_from_slice(&message);
         }
@@ -41,7 +41,7 @@ pub(crate) fn each<'a>(
         // One stream can't have the compressions of several.
         parts.headers.remove("grpc-accept-encoding");
         parts.headers.remove(header::CONTENT_LENGTH);
-        let mut answers = stream::SelectAll::new();
+        let mut responses = stream::SelectAll::new();
         for slot in call.slot.shards_in(range) {
             if slot.target().here().is_none() {
                 call.location.elsewhere(call.slot.shard().place(Locality::Remote));
@@ -53,12 +53,12 @@ pub(crate) fn each<'a>(
                 arrival: Arrival { range: Some(slot.shard().range), ..call.arrival },
                 ..IncomingCall::new(Arc::clone(slot), Request::default())
             };
-            answers.push(call.context.around(part.serve().boxed()).map(messages).flatten_stream());
+            responses.push(call.context.around(part.serve().boxed()).map(messages).flatten_stream());
         }
-        let frames = stream::unfold(Some(answers), |answers| async move {
-            let mut answers = answers?;
-            let status = match answers.next().await {
-                Some(Ok(message)) => return Some((Ok(Frame::data(message)), Some(answers))),
+        let frames = stream::unfold(Some(responses), |responses| async move {
+            let mut responses = responses?;
+            let status = match responses.next().await {
+                Some(Ok(message)) => return Some((Ok(Frame::data(message)), Some(responses))),
                 Some(Err(status)) => status,
                 None => Status::ok(""),
             };

@@ -18,15 +18,15 @@ use crate::context::{
 /// Returns the first message without its compression, or `None` if the request ends before the message does.
 ///
 /// # Errors
-/// The request breaks off. Or the message has more than `most` bytes, or can't be decompressed.
+/// The request breaks off. Or the message has more than `max` bytes, or can't be decompressed.
 /// # Cancel safety
 /// Dropping the future loses the start of the request.
-pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<Bytes>, Status> {
+pub(crate) async fn peek(request: &mut Request, max: usize) -> Result<Option<Bytes>, Status> {
     let mut rest = mem::take(request.body_mut());
     let mut read = BytesMut::new();
     let size = loop {
         match framed_size(&read) {
-            Some(size) if size - PREFIX > most => return Err(CallError::TooLarge { most }.into()),
+            Some(size) if size - PREFIX > max => return Err(CallError::RequestTooLarge { max }.into()),
             Some(size) if size <= read.len() => break size,
             _ => {}
         }
@@ -44,5 +44,5 @@ pub(crate) async fn peek(request: &mut Request, most: usize) -> Result<Option<By
         return Ok(Some(message));
     }
     let encoding = request.headers().get("grpc-encoding").map(HeaderValue::as_bytes).unwrap_or_default();
-    Ok(Some(Encoding::parse(encoding)?.ok_or(CallError::NoEncoding)?.decompress(&message, most)?.into()))
+    Ok(Some(Encoding::parse(encoding)?.ok_or(CallError::MissingEncoding)?.decompress(&message, max)?.into()))
 }

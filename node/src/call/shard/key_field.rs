@@ -136,7 +136,7 @@ pub(crate) fn check(field: &str, key: &[u8]) -> Result<(), CallError> {
 
 #[cold]
 pub(crate) fn fault(field: &str, problem: &'static str) -> CallError {
-    CallError::BadKey { field: field.to_owned(), problem }
+    CallError::InvalidKey { field: field.to_owned(), problem }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
         route::{Method, Route},
         slot::Slot,
     },
-    context::{CallContext, deadline, direct_answer::BoxStream},
+    context::{CallContext, deadline, direct_response::BoxStream},
     link::RETRY,
 };
 

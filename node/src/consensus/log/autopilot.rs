@@ -41,7 +41,7 @@ use openraft::{
     errors::{ClientWriteError, Fatal, RaftError},
 };
 use outpost_placement::{Assignment, Hosting, State};
-use outpost_proto::id::{BadNodeId, Incarnation, NodeId, RaftId};
+use outpost_proto::id::{Incarnation, NodeId, ParseNodeIdError, RaftId};
 use tokio::time::{Instant, error::Elapsed, sleep, timeout};
 use tracing::{info, warn};
 
@@ -392,8 +392,8 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
         let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&raft_id).copied().flatten());
         let last = metrics.last_log_index.unwrap_or(0);
         // Gossip needs longer to notice a node that is frozen. A transfer of the lead to that node would stop the log.
-        let answered = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&raft_id)?);
-        let answers = answered.is_some_and(|at| at.elapsed() < shared.timing.election_min);
+        let responded = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(&raft_id)?);
+        let responses = responded.is_some_and(|at| at.elapsed() < shared.timing.election_min);
         let facet = NodeFacts {
             name: node.as_ref().map(NodeId::to_string).unwrap_or_default(),
             zone: member.as_ref().and_then(|member| member.labels.get(&shared.zone_label).cloned()),
@@ -406,7 +406,7 @@ fn look(shared: &SharedState, since: &mut FactAges, now: Instant) -> VoterFacts 
             dead: gone.is_some_and(|gone| gone >= shared.timing.dead_after) && !renews,
             retired,
             told: me || matched.is_some_and(|matched| Some(matched) >= *metrics.membership_config.log_id()),
-            close: me || (answers && matched.is_some_and(|matched| matched.index + MAX_LAG >= last)),
+            close: me || (responses && matched.is_some_and(|matched| matched.index + MAX_LAG >= last)),
         };
         nodes.insert(raft_id, facet);
     }
@@ -477,7 +477,7 @@ enum StepError {
     #[error("no election has begun")]
     NoElection,
     #[error(transparent)]
-    Name(#[from] BadNodeId),
+    Name(#[from] ParseNodeIdError),
     #[error(transparent)]
     Write(Box<RaftError<Types, ClientWriteError<Types>>>),
     #[error(transparent)]

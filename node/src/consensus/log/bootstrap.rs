@@ -31,7 +31,7 @@ use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::{
-    peers::answer_within,
+    peers::response_within,
     shared::SharedState,
     store::{Promise, StoreError},
     types::{Peer, Types},
@@ -145,8 +145,8 @@ pub(crate) async fn run(shared: Arc<SharedState>) {
 
 /// Makes one attempt. The error says what this node still waits for.
 async fn attempt(shared: &SharedState) -> Result<(), BootstrapError> {
-    let begun = shared.raft.is_initialized().await.map_err(|error| BootstrapError::Stopped(Box::new(error)))?;
-    if begun {
+    let started = shared.raft.is_initialized().await.map_err(|error| BootstrapError::Stopped(Box::new(error)))?;
+    if started {
         shared.search.send_replace("waiting for a leader".to_owned());
         return Ok(());
     }
@@ -156,8 +156,8 @@ async fn attempt(shared: &SharedState) -> Result<(), BootstrapError> {
         return begin(shared, BTreeMap::from([(me.clone(), shared.me())]), &BTreeMap::new()).await;
     }
 
-    let answers = ask_around(shared).await;
-    let clusters: BTreeMap<&str, &str> = answers
+    let responses = ask_around(shared).await;
+    let clusters: BTreeMap<&str, &str> = responses
         .iter()
         .filter(|(_, hello)| !hello.cluster.is_empty())
         .map(|(_, hello)| (hello.cluster.as_str(), hello.node.as_str()))
@@ -173,11 +173,11 @@ async fn attempt(shared: &SharedState) -> Result<(), BootstrapError> {
 
     let voters = &shared.initial_voters;
     if !voters.contains(me) {
-        return Err(BootstrapError::NotAnInitialVoter { asked: answers.len() });
+        return Err(BootstrapError::NotAnInitialVoter { asked: responses.len() });
     }
     let mut found: BTreeMap<NodeId, RaftId> = BTreeMap::from([(me.clone(), shared.me())]);
     let mut addresses = BTreeMap::new();
-    for (address, hello) in &answers {
+    for (address, hello) in &responses {
         let Ok(node) = NodeId::parse(&hello.node) else { continue };
         if !voters.contains(&node) || node == *me {
             continue;
@@ -226,10 +226,10 @@ async fn begin(
     };
     for (node, address) in addresses {
         let mut client = shared.peers.placement(*address, Some(node));
-        let answer = answer_within(shared.timing.election_max, client.elect(request.clone())).await;
-        let answer = answer.map_err(|status| BootstrapError::Unreachable { node: node.clone(), status })?;
-        if !answer.agreed {
-            return Err(BootstrapError::Refused { node: node.clone(), reason: answer.reason });
+        let response = response_within(shared.timing.election_max, client.elect(request.clone())).await;
+        let response = response.map_err(|status| BootstrapError::Unreachable { node: node.clone(), status })?;
+        if !response.agreed {
+            return Err(BootstrapError::Refused { node: node.clone(), reason: response.reason });
         }
     }
     let members: BTreeMap<RaftId, Peer> = voters.iter().map(|(node, id)| (*id, Peer::new(node))).collect();
@@ -273,21 +273,21 @@ fn addressees<'a>(
     seeds: &[SocketAddr],
     is_initial_voter: bool,
 ) -> BTreeMap<SocketAddr, Option<&'a NodeId>> {
-    let (most_seeds, most_members) = if is_initial_voter { (usize::MAX, usize::MAX) } else { (SEEDS, MEMBERS) };
+    let (max_seeds, max_members) = if is_initial_voter { (usize::MAX, usize::MAX) } else { (SEEDS, MEMBERS) };
     let mut members = members.collect::<Vec<_>>();
     let mut seeds = seeds.to_vec();
     members.shuffle(&mut rand::rng());
     members.sort_by_key(|(_, member)| !member.alive);
     seeds.shuffle(&mut rand::rng());
     let mut addresses = BTreeMap::new();
-    for seed in seeds.into_iter().take(most_seeds) {
+    for seed in seeds.into_iter().take(max_seeds) {
         let node = members.iter().find(|(_, member)| member.address == seed).map(|(node, _)| *node);
         addresses.insert(seed, node);
     }
     let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
     for (node, member) in &members {
         let asked = asked.entry(&member.cluster).or_default();
-        if *asked < most_members {
+        if *asked < max_members {
             *asked += 1;
             addresses.entry(member.address).or_insert(Some(node));
         }
@@ -303,18 +303,18 @@ async fn ask_around(shared: &SharedState) -> Vec<(SocketAddr, HelloResponse)> {
     let addresses = addressees(others, &shared.seed_addresses(), shared.initial_voters.contains(me));
     let asked =
         addresses.into_iter().map(|(address, node)| async move { (address, hello(shared, address, node).await) });
-    let mut answers = Vec::new();
-    for (address, answer) in join_all(asked).await {
-        match answer {
+    let mut responses = Vec::new();
+    for (address, response) in join_all(asked).await {
+        match response {
             Ok(hello) if hello.raft_id == shared.me() => {}
             Ok(hello) if hello.node == shared.node.as_str() => {
                 warn!(peer = %address, "another node has this node's name");
             }
-            Ok(hello) => answers.push((address, hello)),
+            Ok(hello) => responses.push((address, hello)),
             Err(status) => tracing::debug!(peer = %address, error = status.message(), "no answer"),
         }
     }
-    answers
+    responses
 }
 
 /// Asks the node at an address who it is. Fails if nobody answers in time, or if the node's cluster has another name.
@@ -325,7 +325,7 @@ pub(crate) async fn hello(
 ) -> Result<HelloResponse, Status> {
     let request = HelloRequest { cluster_name: shared.cluster_name.clone(), node: shared.node.to_string() };
     let mut client = shared.peers.placement(address, node);
-    answer_within(shared.timing.ask.max(shared.timing.election_min), client.hello(request)).await
+    response_within(shared.timing.ask.max(shared.timing.election_min), client.hello(request)).await
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Time limit for an answer. A reading is wrong by up to half of its time.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a node waits for the silent nodes of its jury, if their clocks could change the verdict.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Compares the clocks for as long as the node runs.
 pub(super) async fn run(shared: Arc<SharedState>) {
@@ -35,7 +35,7 @@ pub(super) async fn run(shared: Arc<SharedState>) {
     let _ = leadership.wait_for(|leadership| !leadership.voters.is_empty()).await;
     let mut began = Instant::now();
     loop {
-        let Some(finding) = compare(&shared, began.elapsed() >= PATIENCE).await else {
+        let Some(finding) = compare(&shared, began.elapsed() >= CLOCK_CHECK_TIMEOUT).await else {
             // Nodes that start together find each other within moments.
             sleep(began.elapsed().clamp(RETRY / 10, RETRY)).await;
             continue;
@@ -83,15 +83,15 @@ fn jury(shared: &SharedState, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
 async fn read(shared: &SharedState, node: &NodeId) -> Option<Reading> {
     let address = shared.peers.members().get(node)?.address;
     let asked = Instant::now();
-    let answer = timeout(TIMEOUT, hello(shared, address, Some(node))).await.ok()?.ok()?;
+    let response = timeout(TIMEOUT, hello(shared, address, Some(node))).await.ok()?.ok()?;
     // A process that was stopped meanwhile finds the answer before it finds the timeout.
     let took = asked.elapsed();
     if took > TIMEOUT {
         return None;
     }
-    let time = Timestamp(answer.clock_ms.saturating_add(u64::try_from(took.as_millis() / 2).ok()?));
-    let is_meant = answer.node == node.as_str() && answer.cluster == *shared.cluster.borrow();
-    is_meant.then(|| Reading { node: node.clone(), origin: origin_of(time), is_trusted: answer.trusts_clock })
+    let time = Timestamp(response.clock_ms.saturating_add(u64::try_from(took.as_millis() / 2).ok()?));
+    let is_meant = response.node == node.as_str() && response.cluster == *shared.cluster.borrow();
+    is_meant.then(|| Reading { node: node.clone(), origin: origin_of(time), is_trusted: response.trusts_clock })
 }
 
 fn report(shared: &SharedState, problem: Option<String>) {

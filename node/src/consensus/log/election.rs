@@ -16,7 +16,7 @@ use super::{
     leadership::{Leadership, Role},
     lease_table::Predecessor,
     shared::SharedState,
-    types::{Answer, Peer, Request, Types},
+    types::{ApplyResult, Peer, Request, Types},
 };
 
 /// Publishes the leadership for as long as the log runs.
@@ -151,5 +151,5 @@ async fn prove(shared: &SharedState, term: u64) -> bool {
         request.proposal = Some(shared.proposal(Command::Found { cluster }));
     }
     let written = timeout(shared.timing.election_max, shared.raft.client_write(request)).await;
-    matches!(written, Ok(Ok(written)) if written.data != Answer::OtherTerm)
+    matches!(written, Ok(Ok(written)) if written.data != ApplyResult::OtherTerm)
 }

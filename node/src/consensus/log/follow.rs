@@ -19,7 +19,7 @@ use tokio::{
 use tonic::Status;
 use tracing::{debug, info};
 
-use super::{leadership::Leadership, machine, peers::answer_within, shared::SharedState};
+use super::{leadership::Leadership, machine, peers::response_within, shared::SharedState};
 use crate::{BoxError, util::Backoff};
 
 /// The most changes that are applied to one copy of the state.
@@ -102,7 +102,7 @@ async fn watch(shared: &SharedState, node: Option<&NodeId>, address: SocketAddr)
     let after = shared.states.borrow().index;
     let request = WatchRequest { cluster: shared.cluster.borrow().clone(), after };
     let mut client = shared.peers.placement(address, node);
-    let mut changes = match answer_within(silence, client.watch(request)).await {
+    let mut changes = match response_within(silence, client.watch(request)).await {
         Ok(changes) => changes.ready_chunks(AT_ONCE),
         Err(status) => {
             debug!(peer_node_id = node.map(NodeId::as_str), error = status.message(), "can't watch a node");

@@ -111,7 +111,7 @@ impl Leases {
 
     /// Returns how long a node must be silent before another node takes over.
     fn waited_for(&self) -> Duration {
-        if probes::is_broken(Rule::TakeOverWaitsForTheLease) {
+        if probes::is_broken(Rule::FailoverWaitsForLease) {
             return self.lease / 4;
         }
         self.lease

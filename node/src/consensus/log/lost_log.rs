@@ -62,10 +62,10 @@ fn is_led(shared: &SharedState) -> bool {
 async fn look(shared: &SharedState) -> Option<Vec<NodeId>> {
     let voters = shared.leadership.borrow().voters.clone();
     let asked = shared.seed_addresses().into_iter().map(|seed| hello(shared, seed, None));
-    let mut answers: Vec<HelloResponse> = join_all(asked).await.into_iter().filter_map(Result::ok).collect();
+    let mut responses: Vec<HelloResponse> = join_all(asked).await.into_iter().filter_map(Result::ok).collect();
     // This node may itself be a voter that is back with another log.
-    answers.push(HelloResponse { node: shared.node.to_string(), raft_id: shared.me(), ..HelloResponse::default() });
-    gone(&voters, &answers, &shared.cluster.borrow())
+    responses.push(HelloResponse { node: shared.node.to_string(), raft_id: shared.me(), ..HelloResponse::default() });
+    gone(&voters, &responses, &shared.cluster.borrow())
 }
 
 async fn tell(shared: &SharedState, gone: &[NodeId]) -> LogLoss {
@@ -84,10 +84,10 @@ async fn tell(shared: &SharedState, gone: &[NodeId]) -> LogLoss {
 
 /// Returns the voters that are back with another log. Returns `None` if the remaining voters can be a majority, or if an
 /// answer names a leader that this node has yet to hear of.
-fn gone(voters: &BTreeMap<RaftId, NodeId>, answers: &[HelloResponse], cluster: &str) -> Option<Vec<NodeId>> {
-    let there: BTreeSet<RaftId> = answers.iter().map(|answer| answer.raft_id).collect();
-    for answer in answers.iter().filter(|answer| answer.cluster == cluster) {
-        if let Some(leader) = &answer.leader
+fn gone(voters: &BTreeMap<RaftId, NodeId>, responses: &[HelloResponse], cluster: &str) -> Option<Vec<NodeId>> {
+    let there: BTreeSet<RaftId> = responses.iter().map(|response| response.raft_id).collect();
+    for response in responses.iter().filter(|response| response.cluster == cluster) {
+        if let Some(leader) = &response.leader
             && leader.raft_id != 0
             && (!voters.contains_key(&leader.raft_id) || there.contains(&leader.raft_id))
         {
@@ -96,7 +96,7 @@ fn gone(voters: &BTreeMap<RaftId, NodeId>, answers: &[HelloResponse], cluster: &
     }
     let mut gone = Vec::new();
     for (raft_id, node) in voters {
-        let is_back = answers.iter().any(|answer| answer.node == node.as_str());
+        let is_back = responses.iter().any(|response| response.node == node.as_str());
         if is_back && !there.contains(raft_id) {
             gone.push(node.clone());
         }
@@ -115,16 +115,18 @@ mod tests {
     fn log_is_lost_only_if_most_voters_returned_without_it() {
         let names = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
         let voters = |count: usize| (1..).zip(names.iter().take(count).cloned()).collect::<BTreeMap<_, _>>();
-        let answer = |node: &str, raft_id| HelloResponse { node: node.to_owned(), raft_id, ..HelloResponse::default() };
-        let gone = |count, answers: &[HelloResponse]| super::gone(&voters(count), answers, "c").map(|gone| gone.len());
+        let response =
+            |node: &str, raft_id| HelloResponse { node: node.to_owned(), raft_id, ..HelloResponse::default() };
+        let gone =
+            |count, responses: &[HelloResponse]| super::gone(&voters(count), responses, "c").map(|gone| gone.len());
         assert_eq!(gone(1, &[]), None, "silence");
-        assert_eq!(gone(1, &[answer("a", 1)]), None, "it is back with everything");
-        assert_eq!(gone(1, &[answer("x", 9)]), None, "somebody else");
-        assert_eq!(gone(1, &[answer("a", 9)]), Some(1));
-        assert_eq!(gone(3, &[answer("a", 9)]), None, "two of three can go on");
-        assert_eq!(gone(3, &[answer("a", 9), answer("b", 8)]), Some(2));
+        assert_eq!(gone(1, &[response("a", 1)]), None, "it is back with everything");
+        assert_eq!(gone(1, &[response("x", 9)]), None, "somebody else");
+        assert_eq!(gone(1, &[response("a", 9)]), Some(1));
+        assert_eq!(gone(3, &[response("a", 9)]), None, "two of three can go on");
+        assert_eq!(gone(3, &[response("a", 9), response("b", 8)]), Some(2));
         let leader = Some(Leader { raft_id: 7, ..Leader::default() });
-        let late = HelloResponse { cluster: "c".to_owned(), leader, ..answer("d", 4) };
-        assert_eq!(gone(1, &[answer("a", 9), late]), None, "others vote by now");
+        let late = HelloResponse { cluster: "c".to_owned(), leader, ..response("d", 4) };
+        assert_eq!(gone(1, &[response("a", 9), late]), None, "others vote by now");
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::{
     recent::{RecentEntries, watch_entry},
     store::{FORMAT, Store, StoreError},
-    types::{Answer, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
+    types::{ApplyResult, Entry, LogId, Request, Snapshot, SnapshotMeta, Types},
 };
 use crate::machine::disk;
 
@@ -124,29 +124,29 @@ impl Machine {
     }
 
     /// Applies one entry. Watchers see the new state only once it is published.
-    fn apply_entry(&mut self, entry: &Entry) -> serde_json::Result<Answer> {
+    fn apply_entry(&mut self, entry: &Entry) -> serde_json::Result<ApplyResult> {
         // One copy serves all entries until the next publication, since watchers still hold the last state.
         let state = Arc::make_mut(&mut self.applied.state);
         let index = entry.log_id.index;
         let mut for_watchers = wire::Entry { index, ..wire::Entry::default() };
-        let answer = match &entry.payload {
+        let response = match &entry.payload {
             EntryPayload::Normal(Request { term: Some(term), .. }) if *term != entry.log_id.leader_id.term => {
-                Answer::OtherTerm
+                ApplyResult::OtherTerm
             }
-            EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => Answer::Nothing,
+            EntryPayload::Normal(Request { proposal: None, .. }) | EntryPayload::Blank => ApplyResult::Nothing,
             EntryPayload::Normal(Request { proposal: Some(proposal), .. }) => {
                 for_watchers = watch_entry(index, proposal, state)?;
-                Answer::Applied(state.apply(index, proposal))
+                ApplyResult::Applied(state.apply(index, proposal))
             }
             EntryPayload::Membership(membership) => {
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                Answer::Nothing
+                ApplyResult::Nothing
             }
         };
         state.index = index;
         self.applied.last = Some(entry.log_id);
         self.recent.push(for_watchers);
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -171,17 +171,17 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some((entry, responder)) = entries.try_next().await? {
-            let answer = self.apply_entry(&entry)?;
+            let response = self.apply_entry(&entry)?;
             if let Some(responder) = responder {
-                answers.push((responder, answer));
+                responses.push((responder, response));
             }
         }
         // A proposer finds its change in the state as soon as it has its answer.
         publish(&self.states, &self.applied.state);
-        for (responder, answer) in answers {
-            responder.send(answer);
+        for (responder, response) in responses {
+            responder.send(response);
         }
         Ok(())
     }

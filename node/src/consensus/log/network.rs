@@ -26,7 +26,7 @@ use tonic::Request;
 
 use super::{
     contact::LeaderContact,
-    peers::{Peers, answer_within},
+    peers::{Peers, response_within},
     types::{Peer, Snapshot, SnapshotMeta, Types, Vote},
 };
 
@@ -128,7 +128,7 @@ impl Connection {
             }
             Method::TransferLeader => Box::pin(client.transfer_leader(request)),
         };
-        let response = answer_within(limit, call).await.map_err(unreachable)?;
+        let response = response_within(limit, call).await.map_err(unreachable)?;
         serde_json::from_slice(&response.body).map_err(unreachable)
     }
 }

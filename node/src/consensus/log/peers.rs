@@ -105,12 +105,12 @@ impl Peers {
 }
 
 /// Waits for the answer to a call. A request's own time limit does not cover the wait for a connection.
-pub(super) async fn answer_within<T>(
+pub(super) async fn response_within<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
-    let answered = timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer came in time"))?;
-    answered.map(Response::into_inner)
+    let responded = timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer came in time"))?;
+    responded.map(Response::into_inner)
 }
 
 #[cfg(test)]

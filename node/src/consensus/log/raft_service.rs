@@ -86,8 +86,8 @@ fn ended(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
-fn respond(answer: &impl Serialize) -> Result<Response<ConsensusResponse>, Status> {
-    let body = serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))?;
+fn respond(response: &impl Serialize) -> Result<Response<ConsensusResponse>, Status> {
+    let body = serde_json::to_vec(response).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(ConsensusResponse { body }))
 }
 

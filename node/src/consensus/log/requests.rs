@@ -16,9 +16,9 @@ use tonic::Code;
 use tracing::debug;
 
 use super::{
-    peers::answer_within,
+    peers::response_within,
     shared::SharedState,
-    types::{Answer, Peer, Request},
+    types::{ApplyResult, Peer, Request},
 };
 
 /// The largest proposal, in bytes of JSON.
@@ -90,9 +90,9 @@ impl SharedState {
         }
         match timeout(limit, self.raft.client_write(request)).await {
             Ok(Ok(written)) => match written.data {
-                Answer::Applied(outcome) => WriteOutcome::Applied(written.log_id.index, outcome),
-                Answer::OtherTerm => WriteOutcome::NotLeader(None),
-                Answer::Nothing => WriteOutcome::Unknown("the entry was none of ours".to_owned()),
+                ApplyResult::Applied(outcome) => WriteOutcome::Applied(written.log_id.index, outcome),
+                ApplyResult::OtherTerm => WriteOutcome::NotLeader(None),
+                ApplyResult::Nothing => WriteOutcome::Unknown("the entry was none of ours".to_owned()),
             },
             // A leader that no majority answers refuses new entries. But it may lead again in this term, and then commit its
             // earlier ones. So its refusal must not pass for the end of the term.
@@ -171,7 +171,7 @@ impl SharedState {
         let mut request = tonic::Request::new(wire::ProposeRequest { cluster, proposal });
         request.set_timeout(limit);
         let mut client = self.peers.placement(member.address, Some(&node));
-        match answer_within(limit, client.propose(request)).await.map(|response| response.result) {
+        match response_within(limit, client.propose(request)).await.map(|response| response.result) {
             Ok(Some(wire::propose_response::Result::Applied(applied))) => {
                 match serde_json::from_slice(&applied.outcome) {
                     Ok(outcome) => WriteOutcome::Applied(applied.index, outcome),
@@ -207,10 +207,10 @@ impl SharedState {
         });
         request.set_timeout(limit);
         let mut client = self.peers.placement(member.address, Some(&found));
-        let answered = answer_within(limit, client.renew(request)).await;
-        let answer = answered.map_err(|status| RenewError::unreachable(&node, status.message()))?;
+        let responded = response_within(limit, client.renew(request)).await;
+        let response = responded.map_err(|status| RenewError::unreachable(&node, status.message()))?;
         use wire::renew_response::Result as Reply;
-        match answer.result {
+        match response.result {
             Some(Reply::Granted(must_apply)) => {
                 self.decided.send_replace(must_apply);
                 Ok(Renewal::Granted { must_apply })
@@ -250,13 +250,13 @@ impl SharedState {
         if confirmed.is_some_and(|at| at >= asked) {
             return true;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         // This node is one of the majority.
-        self.contact.note(begun);
+        self.contact.note(started);
         let confirms = timeout(self.timing.election_min, self.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await;
         let yes = matches!(confirms, Ok(Ok(_)));
         if yes {
-            *confirmed = Some(begun);
+            *confirmed = Some(started);
         }
         yes
     }

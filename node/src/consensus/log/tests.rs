@@ -34,7 +34,7 @@ use super::{leadership::Role, *};
 use crate::membership::{Lifecycle, Member};
 
 /// The longest time that a fact may take to become true.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn timing() -> Timing {
     Timing {
@@ -272,7 +272,7 @@ impl TestNode {
 
 /// Waits until a fact is true. Panics with what was there instead, if that takes too long.
 async fn wait(what: &str, nodes: &[&TestNode], fact: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !fact() {
         if Instant::now() > deadline {
             let views: Vec<String> = nodes
@@ -306,10 +306,10 @@ async fn dirs<const N: usize>() -> [TempDir; N] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_cluster_works_within_a_second() {
     let gossip = Gossip::default();
-    let begun = Instant::now();
+    let started = Instant::now();
     let node = Setup::new("a", 11).start(&gossip).await;
     node.register(1).await;
-    assert!(begun.elapsed() < Duration::from_secs(1), "it took {:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(1), "it took {:?}", started.elapsed());
     wait("the cluster is founded", &[&node], || !node.state().cluster.is_empty()).await;
     assert!(node.state().nodes.contains_key(&node.node));
     wait("it leads", &[&node], || node.leadership().is_me).await;
@@ -352,10 +352,10 @@ async fn three_initial_voters_form_one_cluster() {
             rest.push(node);
         }
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     rest[0].cordon(true).await;
     rest[1].cordon(true).await;
-    assert!(begun.elapsed() < Duration::from_secs(8), "it took {:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(8), "it took {:?}", started.elapsed());
     let nodes: Vec<&TestNode> = rest.iter().collect();
     wait("one state", &nodes, || {
         nodes.iter().all(|node| node.state().nodes.values().filter(|record| record.cordoned).count() == 2)
@@ -435,7 +435,7 @@ async fn known_program_is_left_out_for_watchers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watcher_behind_the_log_reconnects_without_pause() {
     // The watcher pauses for longer than this test waits.
-    let heartbeat = PATIENCE * 6;
+    let heartbeat = TEST_TIMEOUT * 6;
     let patient = Timing { heartbeat, election_min: heartbeat * 2, election_max: heartbeat * 3, ..timing() };
     let gossip = Gossip::default();
     let [dir] = dirs().await;

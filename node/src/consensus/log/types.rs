@@ -11,7 +11,7 @@ openraft::declare_raft_types!(
     /// The types that Raft has here.
     pub(crate) Types:
         D = Request,
-        R = Answer,
+        R = ApplyResult,
         NodeId = RaftId,
         Node = Peer,
 );
@@ -45,7 +45,7 @@ impl fmt::Display for Request {
 /// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
+pub(crate) enum ApplyResult {
     Applied(Outcome),
     /// The entry was meant for another term, whose leader leads no more.
     OtherTerm,

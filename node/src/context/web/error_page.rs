@@ -36,8 +36,8 @@ static THROTTLES: [Mutex<LogThrottle>; 17] = [const { Mutex::new(LogThrottle::ne
 pub fn error(status: Status) -> Response<String> {
     let reason = status.metadata().as_ref().get(keys::REASON);
     let http = match reason.map(HeaderValue::as_bytes) {
-        Some(b"slow-request") => StatusCode::REQUEST_TIMEOUT,
-        Some(b"too-large") => StatusCode::PAYLOAD_TOO_LARGE,
+        Some(b"request-timeout") => StatusCode::REQUEST_TIMEOUT,
+        Some(b"request-too-large") => StatusCode::PAYLOAD_TOO_LARGE,
         Some(b"headers-too-large") => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         _ => http_status(status.code()),
     };

@@ -26,8 +26,8 @@ const ID_PREFIX: &str = "outpost-reminder-";
 /// A reminder fires at least once, and never early by the cluster's time. The commit of its method ends it. After an error, a
 /// panic or a timeout, it is retried with exponential backoff.
 ///
-/// After `delivery.attempts`, a periodic reminder continues with its next period, and any other becomes a dead letter. So does a
-/// reminder that was running during two crashes. `outpost deliveries` lists, retries and discards dead letters.
+/// After `delivery.max_attempts`, a periodic reminder continues with its next period, and any other becomes a dead letter. So does a
+/// reminder that was running during two crashes. `outpost delivery list` lists, retries and discards dead letters.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -35,7 +35,7 @@ const ID_PREFIX: &str = "outpost-reminder-";
 /// # let mut tally = outpost::Entity::detached("ada", 0);
 /// let add = CounterCall::add(&Name { name: "ada".into() });
 /// tally.remind("bonus", add.after(Duration::from_secs(3600)))?;
-/// assert!(tally.cancel("bonus"));
+/// assert!(tally.cancel_reminder("bonus"));
 /// # Ok::<_, tonic::Status>(())
 /// ```
 #[derive(Debug, Clone)]

@@ -34,7 +34,7 @@ struct CrossingGuard {
 impl Crossing {
     pub(crate) fn new(executor: &Executor, shard: &Arc<Shard>, path: &str, context: CallContext, pass: &Pass) -> Self {
         let baggage = BaggageGuard::again(context.baggage);
-        let context = context.begun_by(baggage.as_ref().map(BaggageGuard::id)).within(shard.module.call_path);
+        let context = context.started_by(baggage.as_ref().map(BaggageGuard::id)).within(shard.module.call_path);
         let guard = CrossingGuard {
             shard: Arc::clone(shard),
             pass: pass.again(),
@@ -70,7 +70,7 @@ impl Crossing {
     ) -> BoxFuture<'static, Result<Result<Response, BoxError>, CallError>> {
         let Self { executor, site, context, is_page, mut guard } = self;
         // The error is either the service's own, or a refusal.
-        let answer = async move {
+        let future = async move {
             guard.arrive().map_err(Err)?;
             let response = work.await.map_err(Ok)?;
             if is_page {
@@ -79,7 +79,7 @@ impl Crossing {
             Ok::<_, Result<BoxError, CallError>>((response, guard))
         };
         Box::pin(async move {
-            match executor.respond(site, context, answer).await {
+            match executor.respond(site, context, future).await {
                 Ok(response) => Ok(Ok(response)),
                 Err(error) => error.map(Err),
             }
@@ -93,7 +93,7 @@ impl CrossingGuard {
     /// # Errors
     /// The call was cut off, the lease is lost, or the module's threads are overloaded.
     fn arrive(&self) -> Result<(), CallError> {
-        self.shard.may_answer(&self.pass)?;
+        self.shard.may_respond(&self.pass)?;
         self.shard.module.shed(&self.shard.name, self.sent, Instant::now(), self.deadline)
     }
 }

@@ -72,11 +72,11 @@ impl Executor {
         &self,
         site: Site,
         context: CallContext,
-        answer: impl Future<Output = Result<(Response, K), E>> + Send + 'static,
+        future: impl Future<Output = Result<(Response, K), E>> + Send + 'static,
     ) -> Result<Response, E> {
         let (head, has_head) = oneshot::channel();
         let task = self.run(site, context, async move {
-            let (response, _kept) = answer.await?;
+            let (response, _kept) = future.await?;
             relay(response, head).await;
             Ok(())
         });

@@ -83,10 +83,10 @@ impl Limiter {
         deadline: Option<Instant>,
         size: impl FnMut(&mut Context<'_>) -> usize,
     ) -> Result<Permit, BudgetLimit> {
-        let QueueLimits { wait, most, most_bytes } = self.limits;
+        let QueueLimits { wait, max, max_bytes } = self.limits;
         // Waiting calls take free permits one after the other. So each such permit is a call that is about to leave.
         let leaving = if claim.is_stream { 0 } else { self.permits.available_permits() };
-        let ticket = self.queue.join(claim, most + leaving).ok_or(BudgetLimit::Queue(most))?;
+        let ticket = self.queue.join(claim, max + leaving).ok_or(BudgetLimit::Queue(max))?;
         let now = Instant::now();
         let usual = Duration::from_micros(self.usual_us.load(Ordering::Relaxed));
         let mut end = (wait, BudgetLimit::Timeout(wait));
@@ -102,7 +102,7 @@ impl Limiter {
         }
         tokio::select! {
             biased;
-            granted = ticket.wait(Arc::clone(&self.permits).acquire_owned(), size, most_bytes) => {
+            granted = ticket.wait(Arc::clone(&self.permits).acquire_owned(), size, max_bytes) => {
                 granted.map(|(free, share)| self.permit(free.expect("nobody closes the permits"), share))
             }
             () = sleep_until(now + end.0) => Err(end.1),
@@ -149,7 +149,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_bound_of_the_queue_refuses_by_its_name() {
-        let limiter = Limiter::new(1, QueueLimits { wait: 50 * MS, most: 1, most_bytes: 10 });
+        let limiter = Limiter::new(1, QueueLimits { wait: 50 * MS, max: 1, max_bytes: 10 });
         let running = limiter.acquire(Claim::default(), None, |_| 99).await.unwrap();
         assert_eq!(limiter.acquire(Claim::default(), None, |_| 11).await.unwrap_err(), BudgetLimit::Bytes(10));
         let (first, second) = tokio::join!(
@@ -164,7 +164,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn twice_the_load_keeps_the_rate_and_refuses_the_rest_at_once() {
-        let limiter = Limiter::new(2, QueueLimits { wait: 5000 * MS, most: 10_000, most_bytes: 0 });
+        let limiter = Limiter::new(2, QueueLimits { wait: 5000 * MS, max: 10_000, max_bytes: 0 });
         // Two permits serve 200 calls a second. 400 come in each of five seconds.
         let call = async |number: u32| {
             sleep(number / 2 * 5 * MS).await;

@@ -9,7 +9,7 @@ use std::{
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use outpost_proto::{
-    cluster::v1::{KeptAnswer, KeptAnswers, KeptHeader},
+    cluster::v1::{CachedHeader, CachedResponse, CachedResponses},
     shard::HashRange,
 };
 use prost::Message as _;
@@ -74,7 +74,7 @@ pub(crate) struct Bounds {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Entry<'a, R> {
     Runs(&'a R),
-    Answered(&'a Arc<Reply>),
+    Responded(&'a Arc<Reply>),
 }
 
 /// The reason why the encoded answers of another node can't be read.
@@ -93,7 +93,7 @@ pub(crate) enum BookError {
 pub(crate) struct Book<R> {
     bounds: Bounds,
     running: HashMap<Key, R>,
-    answers: HashMap<Key, (Arc<Reply>, usize)>,
+    responses: HashMap<Key, (Arc<Reply>, usize)>,
     /// The keys of the answers, the oldest first.
     order: VecDeque<Key>,
     bytes: usize,
@@ -102,7 +102,14 @@ pub(crate) struct Book<R> {
 
 impl<R> Book<R> {
     pub(crate) fn new(bounds: Bounds) -> Self {
-        Self { bounds, running: HashMap::new(), answers: HashMap::new(), order: VecDeque::new(), bytes: 0, dropped: 0 }
+        Self {
+            bounds,
+            running: HashMap::new(),
+            responses: HashMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+            dropped: 0,
+        }
     }
 
     /// Returns how many answers the book has been given.
@@ -119,7 +126,7 @@ impl<R> Book<R> {
         if let Some(running) = self.running.get(key) {
             return Some(Entry::Runs(running));
         }
-        self.answers.get(key).map(|(answer, _)| Entry::Answered(answer))
+        self.responses.get(key).map(|(response, _)| Entry::Responded(response))
     }
 
     /// Writes down a call that begins to run. Its answer will replace an earlier one. Drops old answers to make room.
@@ -136,10 +143,10 @@ impl<R> Book<R> {
     }
 
     /// Writes down the answer of a call that ran.
-    pub(crate) fn finish(&mut self, key: Key, answer: Arc<Reply>) {
+    pub(crate) fn finish(&mut self, key: Key, response: Arc<Reply>) {
         self.running.remove(&key);
-        let size = OVERHEAD + 2 * (key.method.len() + key.call_id.len() + key.client.len()) + answer.size();
-        match self.answers.insert(key.clone(), (answer, size)) {
+        let size = OVERHEAD + 2 * (key.method.len() + key.call_id.len() + key.client.len()) + response.size();
+        match self.responses.insert(key.clone(), (response, size)) {
             Some((_, before)) => self.bytes -= before,
             None => self.order.push_back(key),
         }
@@ -148,9 +155,9 @@ impl<R> Book<R> {
     }
 
     /// Returns the answers that may be for keys in a range, the oldest first.
-    pub(crate) fn answers_in(&self, range: HashRange) -> Vec<(Key, Arc<Reply>)> {
+    pub(crate) fn responses_in(&self, range: HashRange) -> Vec<(Key, Arc<Reply>)> {
         let own = self.order.iter().filter(|key| key.hash.is_none_or(|hash| range.overlaps(HashRange::of(hash))));
-        own.filter_map(|key| Some((key.clone(), Arc::clone(&self.answers.get(key)?.0)))).collect()
+        own.filter_map(|key| Some((key.clone(), Arc::clone(&self.responses.get(key)?.0)))).collect()
     }
 
     /// Forgets a call that did not run after all.
@@ -163,15 +170,15 @@ impl<R> Book<R> {
     }
 
     /// Returns whether an answer is too large to keep: more than half of all bytes.
-    pub(crate) fn is_too_large(&self, answer: &Reply) -> bool {
-        answer.size() > self.bounds.bytes / 2
+    pub(crate) fn is_too_large(&self, response: &Reply) -> bool {
+        response.size() > self.bounds.bytes / 2
     }
 
     fn shrink(&mut self) {
-        while self.bytes > self.bounds.bytes || self.running.len() + self.answers.len() > self.bounds.entries {
+        while self.bytes > self.bounds.bytes || self.running.len() + self.responses.len() > self.bounds.entries {
             let Some(oldest) = self.order.pop_front() else { return };
             self.dropped += 1;
-            if let Some((_, size)) = self.answers.remove(&oldest) {
+            if let Some((_, size)) = self.responses.remove(&oldest) {
                 self.bytes -= size;
             }
         }
@@ -179,12 +186,12 @@ impl<R> Book<R> {
 
     /// Encodes the answers, the oldest first, and then `interrupted` for each call that runs.
     pub(crate) fn encode(&self, interrupted: &Reply) -> Bytes {
-        let answered = self.order.iter().filter_map(|key| Some(kept(key, &self.answers.get(key)?.0)));
+        let responded = self.order.iter().filter_map(|key| Some(kept(key, &self.responses.get(key)?.0)));
         let running = self.running.keys().map(|key| kept(key, interrupted));
-        let answers = KeptAnswers { answers: answered.chain(running).collect() };
-        let mut encoded = BytesMut::with_capacity(1 + answers.encoded_len());
+        let responses = CachedResponses { responses: responded.chain(running).collect() };
+        let mut encoded = BytesMut::with_capacity(1 + responses.encoded_len());
         encoded.put_u8(VERSION);
-        answers.encode(&mut encoded).expect("a buffer that grows");
+        responses.encode(&mut encoded).expect("a buffer that grows");
         encoded.freeze()
     }
 
@@ -196,11 +203,11 @@ impl<R> Book<R> {
         let Some((&VERSION, rest)) = encoded.split_first() else {
             return Err(BookError::Version(encoded.first().copied()));
         };
-        let answers = KeptAnswers::decode(rest)?.answers.into_iter().map(unkept);
-        let answers: Vec<(Key, Reply)> = answers.collect::<Result<_, _>>()?;
+        let responses = CachedResponses::decode(rest)?.responses.into_iter().map(unkept);
+        let responses: Vec<(Key, Reply)> = responses.collect::<Result<_, _>>()?;
         let running = std::mem::take(&mut self.running);
         *self = Self { running, ..Self::new(self.bounds) };
-        for (key, reply) in answers {
+        for (key, reply) in responses {
             self.finish(key, reply.into());
         }
         Ok(())
@@ -213,8 +220,8 @@ impl Reply {
     }
 }
 
-fn kept(key: &Key, reply: &Reply) -> KeptAnswer {
-    KeptAnswer {
+fn kept(key: &Key, reply: &Reply) -> CachedResponse {
+    CachedResponse {
         method: key.method.clone(),
         call_id: key.call_id.clone(),
         client: key.client.clone(),
@@ -227,12 +234,16 @@ fn kept(key: &Key, reply: &Reply) -> KeptAnswer {
     }
 }
 
-fn fields(headers: &HeaderMap) -> Vec<KeptHeader> {
-    headers.iter().map(|(name, value)| KeptHeader { name: name.to_string(), value: value.as_bytes().into() }).collect()
+fn fields(headers: &HeaderMap) -> Vec<CachedHeader> {
+    headers
+        .iter()
+        .map(|(name, value)| CachedHeader { name: name.to_string(), value: value.as_bytes().into() })
+        .collect()
 }
 
-fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), BookError> {
-    let KeptAnswer { method, call_id, http_status, headers, body, trailers, has_trailers, client, key_hash } = answer;
+fn unkept(response: CachedResponse) -> Result<(Key, Reply), BookError> {
+    let CachedResponse { method, call_id, http_status, headers, body, trailers, has_trailers, client, key_hash } =
+        response;
     let key = Key { method, call_id, client, hash: key_hash.and_then(|hash| hash.try_into().ok()) };
     if !delivery::is_valid(key.call_id.as_bytes()) {
         return Err(key.invalid("its call id"));
@@ -247,9 +258,9 @@ fn unkept(answer: KeptAnswer) -> Result<(Key, Reply), BookError> {
     Ok((key, reply))
 }
 
-fn headers_of(fields: Vec<KeptHeader>) -> Option<HeaderMap> {
+fn headers_of(fields: Vec<CachedHeader>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
-    for KeptHeader { name, value } in fields {
+    for CachedHeader { name, value } in fields {
         let name = HeaderName::try_from(name).ok()?;
         let value = HeaderValue::from_bytes(&value).ok()?;
         headers.try_append(name, value).ok()?;
@@ -289,9 +300,9 @@ mod tests {
         book.finish(key(call_id), Arc::new(reply(body)));
     }
 
-    fn answer(book: &Plain, call_id: &str) -> Option<Bytes> {
+    fn cached_body(book: &Plain, call_id: &str) -> Option<Bytes> {
         match book.look(&key(call_id)) {
-            Some(Entry::Answered(reply)) => Some(reply.body.clone()),
+            Some(Entry::Responded(reply)) => Some(reply.body.clone()),
             _ => None,
         }
     }
@@ -303,7 +314,7 @@ mod tests {
         book.begin(key("a"), ()).unwrap();
         assert!(matches!(book.look(&key("a")), Some(Entry::Runs(()))));
         book.finish(key("a"), Arc::new(reply(b"one")));
-        assert_eq!(answer(&book, "a").unwrap(), "one");
+        assert_eq!(cached_body(&book, "a").unwrap(), "one");
         assert_eq!(book.look(&Key { method: "/other".to_owned(), ..key("a") }), None);
         assert_eq!(book.look(&Key { client: "mallory".to_owned(), ..key("a") }), None);
         book.begin(key("b"), ()).unwrap();
@@ -318,10 +329,13 @@ mod tests {
         for call_id in ["a", "b", "c"] {
             run(&mut book, call_id, b"x");
         }
-        assert_eq!([answer(&book, "a"), answer(&book, "b")].map(|answer| answer.is_some()), [false, true]);
+        assert_eq!(
+            [cached_body(&book, "a"), cached_body(&book, "b")].map(|response| response.is_some()),
+            [false, true]
+        );
         book.begin(key("d"), ()).unwrap();
         book.begin(key("e"), ()).unwrap();
-        assert_eq!(answer(&book, "c"), None, "what runs needs the room");
+        assert_eq!(cached_body(&book, "c"), None, "what runs needs the room");
         assert_eq!(book.begin(key("f"), ()), Err(3));
         assert!(matches!(book.look(&key("long")), Some(Entry::Runs(()))));
     }
@@ -333,9 +347,9 @@ mod tests {
             run(&mut book, &number.to_string(), &[7; 1000]);
             assert!(book.bytes <= 10_000);
         }
-        assert!(answer(&book, "99").is_some() && answer(&book, "0").is_none());
+        assert!(cached_body(&book, "99").is_some() && cached_body(&book, "0").is_none());
         assert!(book.is_too_large(&reply(&[0; 5001])) && !book.is_too_large(&reply(&[0; 4000])));
-        assert_eq!(book.answers.len(), book.order.len());
+        assert_eq!(book.responses.len(), book.order.len());
     }
 
     #[test]
@@ -347,7 +361,7 @@ mod tests {
         let mut small = book(2, 10_000);
         run(&mut small, "own", b"x");
         small.decode(&large.encode(&reply(b""))).unwrap();
-        let kept = ["own", "a", "b", "c"].map(|call_id| answer(&small, call_id).is_some());
+        let kept = ["own", "a", "b", "c"].map(|call_id| cached_body(&small, call_id).is_some());
         assert_eq!(kept, [false, false, true, true]);
     }
 
@@ -355,24 +369,25 @@ mod tests {
     fn invalid_encoding_leaves_book_unchanged() {
         let mut book = book(10, 10_000);
         run(&mut book, "a", b"x");
-        let answers =
-            |answer: KeptAnswer| [&[VERSION][..], &KeptAnswers { answers: vec![answer] }.encode_to_vec()].concat();
+        let responses = |response: CachedResponse| {
+            [&[VERSION][..], &CachedResponses { responses: vec![response] }.encode_to_vec()].concat()
+        };
         let good = kept(&key("b"), &reply(b"y"));
-        let header = KeptHeader { name: "two words".to_owned(), value: vec![] };
+        let header = CachedHeader { name: "two words".to_owned(), value: vec![] };
         for bad in [
             vec![],
             vec![VERSION + 1],
             vec![VERSION, 0xff],
-            answers(KeptAnswer { call_id: String::new(), ..good.clone() }),
-            answers(KeptAnswer { http_status: 70_000, ..good.clone() }),
-            answers(KeptAnswer { headers: vec![header.clone()], ..good.clone() }),
-            answers(KeptAnswer { trailers: vec![header], ..good.clone() }),
+            responses(CachedResponse { call_id: String::new(), ..good.clone() }),
+            responses(CachedResponse { http_status: 70_000, ..good.clone() }),
+            responses(CachedResponse { headers: vec![header.clone()], ..good.clone() }),
+            responses(CachedResponse { trailers: vec![header], ..good.clone() }),
         ] {
             book.decode(&bad).unwrap_err();
-            assert!(answer(&book, "a").is_some());
+            assert!(cached_body(&book, "a").is_some());
         }
-        book.decode(&answers(good)).unwrap();
-        assert!(answer(&book, "a").is_none() && answer(&book, "b").is_some());
+        book.decode(&responses(good)).unwrap();
+        assert!(cached_body(&book, "a").is_none() && cached_body(&book, "b").is_some());
     }
 
     fn field() -> impl Strategy<Value = (HeaderName, HeaderValue)> {
@@ -413,7 +428,7 @@ mod tests {
             let mut to = book(1000, 1 << 20);
             to.decode(&from.encode(&reply(b""))).unwrap();
             prop_assert_eq!(&from.order, &to.order);
-            prop_assert_eq!(&from.answers, &to.answers);
+            prop_assert_eq!(&from.responses, &to.responses);
             prop_assert_eq!(from.bytes, to.bytes);
             prop_assert_eq!(from.encode(&reply(b"")), to.encode(&reply(b"")));
         }
@@ -440,7 +455,7 @@ mod tests {
             if cut { encoded.truncate(at) } else { encoded[at] = byte }
             let mut to = book(3, 500);
             let _ = to.decode(&encoded);
-            prop_assert!(to.answers.len() <= 3 && to.bytes <= 500);
+            prop_assert!(to.responses.len() <= 3 && to.bytes <= 500);
         }
 
         #[test]
@@ -458,10 +473,10 @@ mod tests {
                     3 => book.forget(&key),
                     _ => {}
                 }
-                prop_assert!(book.running.len() + book.answers.len() <= 4);
+                prop_assert!(book.running.len() + book.responses.len() <= 4);
                 prop_assert!(book.bytes <= 3000);
-                prop_assert_eq!(book.answers.len(), book.order.len());
-                prop_assert_eq!(book.bytes, book.answers.values().map(|(_, size)| size).sum::<usize>());
+                prop_assert_eq!(book.responses.len(), book.order.len());
+                prop_assert_eq!(book.bytes, book.responses.values().map(|(_, size)| size).sum::<usize>());
             }
         }
     }

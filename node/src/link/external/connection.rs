@@ -55,7 +55,7 @@ pub(super) struct Dialer {
     trust: ExternalTrust,
     externals: Weak<Externals>,
     /// Notified when a connection may have ended.
-    pub(super) doubt: Arc<Notify>,
+    pub(super) recheck: Arc<Notify>,
     /// Ends the connections with all their calls.
     pub(super) abort: CancellationToken,
 }
@@ -67,7 +67,7 @@ impl Dialer {
             server,
             trust: watcher.contract.trust.clone(),
             externals: Weak::clone(&watcher.externals),
-            doubt: Arc::default(),
+            recheck: Arc::default(),
             abort: CancellationToken::new(),
         }
     }
@@ -106,7 +106,7 @@ impl Dialer {
                 max_streams.store(connection.current_max_send_streams(), Ordering::Relaxed);
                 connection.poll_unpin(cx)
             });
-            let ended = Arc::clone(&self.doubt);
+            let ended = Arc::clone(&self.recheck);
             let running =
                 PollLoop::with(turn).around(ConnectionTask::new(connection.map(move |_| ended.notify_one()), streams));
             self.externals
@@ -142,7 +142,7 @@ impl Connection {
         match self.sender.clone().try_send_request(request).await {
             Ok(response) => Ok(response.map(ReceivedBody::of_stream)),
             Err(error) => {
-                dialer.doubt.notify_one();
+                dialer.recheck.notify_one();
                 match error.into() {
                     SendError::Broken(_) if dialer.abort.is_cancelled() => {
                         Err(SendError::Broken("the server no longer answers".to_owned()))

@@ -80,13 +80,13 @@ impl Watcher {
     async fn check(&self, subchannel: &Arc<Subchannel>) -> Result<Option<String>, ServerError> {
         let mut client = HealthClient::new(subchannel.transport());
         for service in &self.contract.services {
-            let mut answer = client.check(HealthCheckRequest { service: service.clone() }).await;
+            let mut response = client.check(HealthCheckRequest { service: service.clone() }).await;
             // Many servers report only their health as a whole.
-            if answer.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
-                answer = client.check(HealthCheckRequest::default()).await;
+            if response.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
+                response = client.check(HealthCheckRequest::default()).await;
             }
-            match answer {
-                Ok(answer) if answer.get_ref().status() == ServingStatus::NotServing => {
+            match response {
+                Ok(response) if response.get_ref().status() == ServingStatus::NotServing => {
                     return Ok(Some("its health check says NOT_SERVING".to_owned()));
                 }
                 Err(status) if status.code() == Code::Unavailable => return Err(ServerError::Unavailable(status)),

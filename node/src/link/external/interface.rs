@@ -101,10 +101,10 @@ async fn files_for(
     question: MessageRequest,
     subchannel: &Arc<Subchannel>,
 ) -> Result<BTreeMap<String, FileDescriptorProto>, Status> {
-    let MessageResponse::FileDescriptorResponse(answer) = ask(question, subchannel).await? else {
+    let MessageResponse::FileDescriptorResponse(response) = ask(question, subchannel).await? else {
         return Err(Status::internal("it has answered another question"));
     };
-    let files = answer.file_descriptor_proto.iter().map(|file| FileDescriptorProto::decode(&**file));
+    let files = response.file_descriptor_proto.iter().map(|file| FileDescriptorProto::decode(&**file));
     let files = files.map(|file| file.map(|file| (file.name().to_owned(), file)));
     files.collect::<Result<_, _>>().map_err(|error| Status::internal(error.to_string()))
 }
@@ -114,13 +114,13 @@ async fn ask(question: MessageRequest, subchannel: &Arc<Subchannel>) -> Result<M
     for path in PATHS {
         let request = Request::new(stream::iter([request.clone()]));
         let codec = ProstCodec::<_, ServerReflectionResponse>::default();
-        let answer =
+        let response =
             Grpc::new(subchannel.transport()).client_streaming(request, PathAndQuery::from_static(path), codec).await;
-        match answer.map(|answer| answer.into_inner().message_response) {
+        match response.map(|response| response.into_inner().message_response) {
             Ok(Some(MessageResponse::ErrorResponse(error))) => {
                 return Err(Status::new(error.error_code.into(), error.error_message));
             }
-            Ok(Some(answer)) => return Ok(answer),
+            Ok(Some(response)) => return Ok(response),
             Err(status) if status.code() != Code::Unimplemented => return Err(status),
             Ok(None) | Err(_) => {}
         }

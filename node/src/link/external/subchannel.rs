@@ -137,7 +137,7 @@ impl Subchannel {
 
     /// Waits until a connection may have ended.
     pub(super) async fn doubted(&self) {
-        self.dialer.doubt.notified().await;
+        self.dialer.recheck.notified().await;
     }
 
     /// Returns a transport for tonic's clients. A call without an answer is UNAVAILABLE.

@@ -11,7 +11,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    config::{PlainGossip, TrustSettings},
+    config::{PlaintextGossip, TrustSettings},
     membership::{Identity, Stage},
 };
 
@@ -467,12 +467,12 @@ async fn dead_process_never_supersedes_a_live_one() {
 }
 
 /// Returns options with these keys. All bytes of a key are the same.
-fn sealed(mut options: Options, keys: &[u8], plain: PlainGossip) -> Options {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("gossip.keys");
+fn sealed(mut options: Options, keys: &[u8], plain: PlaintextGossip) -> Options {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("gossip.keys");
     let keys: Vec<_> = keys.iter().map(|byte| GossipKey::new([*byte; 32])).collect();
     std::fs::write(&path, keyring::render(&keys)).unwrap();
-    let settings = TrustSettings { gossip_keys: Some(path), plain_gossip: plain, ..TrustSettings::default() };
+    let settings = TrustSettings { gossip_keys: Some(path), plaintext_gossip: plain, ..TrustSettings::default() };
     options.seal = GossipKeys::load(&settings).unwrap();
     options
 }
@@ -488,7 +488,7 @@ async fn pair(seal: impl Fn(usize, Options) -> Options) -> [Membership; 2] {
 #[tokio::test]
 async fn nodes_with_a_common_gossip_key_see_each_other() {
     let keys: [&[u8]; 2] = [&[1, 2], &[2, 1]];
-    let [one, two] = pair(|node, options| sealed(options, keys[node], PlainGossip::Refuse)).await;
+    let [one, two] = pair(|node, options| sealed(options, keys[node], PlaintextGossip::Reject)).await;
     wait_alive(&one, &["n-0", "n-1"]).await;
     wait_alive(&two, &["n-0", "n-1"]).await;
     // The value is larger than one datagram.
@@ -503,10 +503,10 @@ async fn nodes_with_a_common_gossip_key_see_each_other() {
 #[tokio::test]
 async fn nodes_without_a_common_gossip_key_stay_apart() {
     for strangers_keys in [None, Some(&[3][..])] {
-        let ours = |options| sealed(options, &[1], PlainGossip::Refuse);
+        let ours = |options| sealed(options, &[1], PlaintextGossip::Reject);
         let [one, stranger] = pair(|node, options| match (node, strangers_keys) {
             (0, _) => ours(options),
-            (_, Some(keys)) => sealed(options, keys, PlainGossip::Refuse),
+            (_, Some(keys)) => sealed(options, keys, PlaintextGossip::Reject),
             (_, None) => options,
         })
         .await;
@@ -521,9 +521,9 @@ async fn nodes_without_a_common_gossip_key_stay_apart() {
 
 #[tokio::test]
 async fn cluster_adopts_gossip_encryption_in_steps() {
-    use PlainGossip::{Accept, Refuse, Send};
+    use PlaintextGossip::{Accept, Reject, Send};
     // Each pair is two neighbouring steps, and either node may be the first to ask.
-    for modes in [[None, Some(Send)], [Some(Send), Some(Accept)], [Some(Accept), Some(Refuse)]] {
+    for modes in [[None, Some(Send)], [Some(Send), Some(Accept)], [Some(Accept), Some(Reject)]] {
         for modes in [modes, [modes[1], modes[0]]] {
             let [one, two] = pair(|node, options| match modes[node] {
                 None => options,
@@ -538,7 +538,7 @@ async fn cluster_adopts_gossip_encryption_in_steps() {
 
 #[tokio::test]
 async fn garbage_datagrams_do_not_stop_gossip() {
-    let [one, two] = pair(|_, options| sealed(options, &[1], PlainGossip::Refuse)).await;
+    let [one, two] = pair(|_, options| sealed(options, &[1], PlaintextGossip::Reject)).await;
     wait_alive(&one, &["n-0", "n-1"]).await;
     let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let at = one.members().borrow()[&node("n-0")].address;

@@ -36,8 +36,8 @@ impl Snapshot for Text {
 }
 
 fn open(url: Option<&str>) -> Result<Checkpoints, StartError> {
-    let shelf = url.map_or_else(|| Ok(Shelf::in_memory()), Shelf::at)?;
-    Ok(Checkpoints::new(shelf, watch::channel("c1".to_owned()).1, 1 << 20, TIMEOUT))
+    let backend = url.map_or_else(|| Ok(CheckpointStore::in_memory()), CheckpointStore::at)?;
+    Ok(Checkpoints::new(backend, watch::channel("c1".to_owned()).1, 1 << 20, TIMEOUT))
 }
 
 fn cart() -> ModuleName {
@@ -120,18 +120,18 @@ async fn damaged_checkpoint_is_skipped_and_the_loss_is_told() {
     owner.write_last(Epoch(1), false, TIMEOUT).await;
     let names = checkpoints.list(&cart()).await.unwrap();
     let newest = names[0].file();
-    let folder = checkpoints.of(&cart());
-    let whole = checkpoints.shelf.read(&folder, &newest).await.unwrap().0;
+    let dir = checkpoints.of(&cart());
+    let whole = checkpoints.backend.read(&dir, &newest).await.unwrap().0;
     for damaged in [whole.slice(1..), whole.slice(..whole.len() - 1), Bytes::new()] {
-        checkpoints.shelf.write(&folder, &newest, vec![damaged]).await.unwrap();
+        checkpoints.backend.write(&dir, &newest, vec![damaged]).await.unwrap();
         let (text, loss) = take_over(&checkpoints, 1).await.unwrap();
         assert_eq!(text, "one");
         assert!(loss.unwrap().starts_with("what came after the last checkpoint of a is lost"));
     }
-    checkpoints.shelf.write(&folder, &newest, vec![whole.clone()]).await.unwrap();
+    checkpoints.backend.write(&dir, &newest, vec![whole.clone()]).await.unwrap();
     assert_eq!(take_over(&checkpoints, 1).await.unwrap(), ("two".to_owned(), None));
     for name in names {
-        checkpoints.shelf.write(&folder, &name.file(), vec![whole.slice(1..)]).await.unwrap();
+        checkpoints.backend.write(&dir, &name.file(), vec![whole.slice(1..)]).await.unwrap();
     }
     let refused = take_over(&checkpoints, 1).await.unwrap_err();
     assert!(refused.contains("none of the 2 checkpoints of module `cart`"), "{refused}");
@@ -165,7 +165,7 @@ async fn unreadable_state_pushes_no_checkpoint_out() {
 async fn store_or_hook_that_never_answers_is_an_error() {
     let store = Arc::new(ThrottledStore::new(InMemory::new(), ThrottleConfig::default()));
     let checkpoints = Checkpoints {
-        shelf: Shelf::Objects { store: Arc::clone(&store) as _, root: "".into() },
+        backend: CheckpointStore::Objects { store: Arc::clone(&store) as _, root: "".into() },
         ..open(None).unwrap()
     };
     let owner = owner(&checkpoints, 1);
@@ -190,14 +190,14 @@ async fn checkpoint_from_beyond_the_log_is_refused() {
     for epoch in [20, 21] {
         write(&owner(&checkpoints, epoch), "foreign").await.unwrap();
         let refused = take_over(&checkpoints, 1).await.unwrap_err();
-        assert!(refused.ends_with(&format!("cluster.epochs_above = {epoch}")), "{refused}");
+        assert!(refused.ends_with(&format!("cluster.epoch_offset = {epoch}")), "{refused}");
     }
 }
 
 #[test]
-fn folder_is_synced() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(Some(&format!("file://{}", folder.path().display()))).unwrap().shelf;
+fn dir_is_synced() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(Some(&format!("file://{}", dir.path().display()))).unwrap().backend;
     assert!(format!("{store:?}").contains("fsync: true"), "{store:?}");
 }
 

@@ -79,8 +79,8 @@ impl Writer {
                     self.supervisor.checkpoint_is_good(&self.shard);
                     self.supervisor.problem_ends(Problem::Checkpoint, &self.shard);
                     // The interval ends, or a request comes.
-                    let _ =
-                        timeout_at(began + every.max(MIN_INTERVAL), self.ownership.checkpoints().answer(request)).await;
+                    let _ = timeout_at(began + every.max(MIN_INTERVAL), self.ownership.checkpoints().respond(request))
+                        .await;
                 }
                 Err(error) => {
                     let age = humantime::format_duration(Duration::from_secs(
@@ -180,7 +180,7 @@ impl Writer {
         *self.stored.lock() = None;
         let file = Name { epoch, number, is_final }.file();
         checkpoints
-            .bounded("a write to the store", checkpoints.shelf.write(&checkpoints.of(shard), &file, object))
+            .bounded("a write to the store", checkpoints.backend.write(&checkpoints.of(shard), &file, object))
             .await?;
         *self.stored.lock() = Some(digest);
         // The next checkpoint deletes what is left, also of a former owner. Some stores refuse to delete a missing object.
@@ -192,9 +192,9 @@ impl Writer {
 
     async fn delete_old(&self) -> Result<(), BoxError> {
         let checkpoints = &self.checkpoints;
-        let folder = checkpoints.of(&self.shard);
+        let dir = checkpoints.of(&self.shard);
         for old in checkpoints.list(&self.shard).await?.into_iter().skip(KEPT) {
-            checkpoints.bounded("a deletion in the store", checkpoints.shelf.delete(&folder, &old.file())).await?;
+            checkpoints.bounded("a deletion in the store", checkpoints.backend.delete(&dir, &old.file())).await?;
         }
         Ok(())
     }

@@ -183,7 +183,7 @@ impl Driver {
         let gate = Arc::clone(&instance.running.gate);
         let tasks = instance.running.tasks.clone();
         let empty = instance.empty.clone();
-        let grace = self.deps.stream_grace;
+        let grace = self.deps.stream_grace_period;
         let limit = self.deps.seal_timeout;
         let events = self.events.0.clone();
         let kept = Arc::clone(&instance.kept);
@@ -256,7 +256,7 @@ impl Driver {
             waited
         });
         let cut = self.instances.get(&id).map(|instance| instance.cut.told()).unwrap_or_default();
-        tracing::debug!(%module, move_id, ?waited, cut, "given away");
+        tracing::debug!(%module, move_id, ?waited, calls_cancelled = cut, "given away");
         if let Some(release) = self.asked.remove(&id) {
             // If the release is lost, the target asks again.
             let _ = release.send(Release { waited, cut });
@@ -276,7 +276,7 @@ impl Driver {
             runnable.supervisor.module_left(&module);
             runnable.shard.usage().served_by(None, None, DeliverySources::default());
         }
-        self.retiring.spawn(instance.end(self.deps.drain_timeout, self.deps.stream_grace).boxed());
+        self.retiring.spawn(instance.end(self.deps.drain_timeout, self.deps.stream_grace_period).boxed());
     }
 
     /// Offers the modules that move away from this node to their targets. Also tells every gate which modules, of any node,

@@ -48,7 +48,7 @@ impl Driver {
                 Ok(Ok(index)) => log.tell_loss(index),
                 // While the assignment stays as it is, the same proposal would be refused again.
                 Ok(Err(refused)) => {
-                    tracing::debug!(%module, %refused, "the placement has moved on");
+                    tracing::debug!(%module, reason = %refused, "the placement has moved on");
                     wake.notify_one();
                     sleep(POLL_INTERVAL).await;
                 }

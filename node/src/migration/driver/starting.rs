@@ -68,11 +68,11 @@ impl Driver {
         let mut built = self.run_factory(self.prepare(name)).boxed();
         let grace = self.deps.seal_timeout;
         self.jobs.spawn(async move {
-            let patience = supervisor.starts().patience();
-            let built = match timeout(patience, &mut built).await {
+            let start_timeout = supervisor.starts().start_timeout();
+            let built = match timeout(start_timeout, &mut built).await {
                 Ok(built) => built,
                 Err(_) => {
-                    supervisor.factory_is_overdue(patience);
+                    supervisor.factory_is_overdue(start_timeout);
                     built.await
                 }
             };
@@ -97,7 +97,7 @@ impl Driver {
             let Some(supervisor) = supervisor else { return built.await };
             let mut built = pin!(built);
             let starts = supervisor.starts();
-            if let Ok(built) = timeout(starts.patience(), &mut built).await {
+            if let Ok(built) = timeout(starts.start_timeout(), &mut built).await {
                 return built;
             }
             let state = Arc::clone(&state.borrow());
@@ -109,7 +109,7 @@ impl Driver {
             };
             // A whole module may just be slow to start, and a report would abort a move to this node.
             if gives_up || name.is_shard() {
-                let reason = supervisor.factory_is_overdue(starts.patience());
+                let reason = supervisor.factory_is_overdue(starts.start_timeout());
                 if gives_up {
                     let error = format!("{reason}, so another node takes over; see what the factory waits for here");
                     return Err(StartError::Factory { module: name, error });
@@ -143,7 +143,7 @@ fn has_untried_successor(
     if members.values().filter(|member| member.alive && cannot_start(member, module)).count() >= MAX_OVERDUE_NODES {
         return false;
     }
-    let limits = Limits { max_rebalancing: 0, max_moves: 0 };
+    let limits = Limits { max_rebalance_moves: 0, max_concurrent_moves: 0 };
     let facts = view::facts(state, state.spec().1, members, &LeaseView::default(), &Versions::default(), now, limits);
     let successor = scheduler::successors(facts, me, module).remove(module);
     successor.and_then(|it| members.get(&it.node)).is_some_and(|member| !cannot_start(member, module))

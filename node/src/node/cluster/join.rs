@@ -30,6 +30,7 @@ use tonic::server::NamedService;
 
 use super::{Cluster, Lease, highest_epoch};
 use crate::{
+    broadcast::{feed, hub::Hub},
     call::{slot::Slot, table::Table},
     config::Settings,
     consensus::{
@@ -46,7 +47,6 @@ use crate::{
     security::Acceptor,
     server::{Facts, Front, Intake, Server, View, reports, seats},
     store::database::Database,
-    topics::{feed, hub::Hub},
     util::Backoff,
 };
 
@@ -218,7 +218,7 @@ impl Applicant<'_> {
             seal: self.credentials.for_gossip.clone(),
             switch: self.credentials.for_nodes.switch.clone(),
             interval: cluster.gossip_interval.get(),
-            phi: cluster.gossip_phi,
+            phi: cluster.phi_threshold,
             own,
         };
         Membership::start(options).await.map_err(cluster_error)
@@ -239,7 +239,7 @@ impl Applicant<'_> {
             zone_label: cluster.zone_label.clone(),
             datagrams: self.credentials.for_gossip.as_ref().map(|keys| Arc::clone(&keys.datagrams)),
             clock: self.clock.clone(),
-            timing: Timing { lease: cluster.lease.get(), ..Timing::default() },
+            timing: Timing { lease: cluster.lease_duration.get(), ..Timing::default() },
         };
         Log::open(options).await.map_err(cluster_error)
     }
@@ -272,7 +272,10 @@ impl Applicant<'_> {
             me: node.name.clone(),
             log: log.clone(),
             members: membership.members(),
-            limits: Limits { max_rebalancing: cluster.max_rebalancing, max_moves: cluster.max_moves },
+            limits: Limits {
+                max_rebalance_moves: cluster.max_rebalance_moves,
+                max_concurrent_moves: cluster.max_concurrent_moves,
+            },
             versions: Arc::default(),
         }
     }
@@ -307,8 +310,8 @@ impl Applicant<'_> {
             raft_id: identity.raft_id,
             start: identity.starts.last().cloned().unwrap_or_default(),
             persistent: identity.persistent,
-            epochs_above: Epoch(cluster.epochs_above),
-            lease_ms: u64::try_from(cluster.lease.get().as_millis()).unwrap_or(u64::MAX),
+            epochs_above: Epoch(cluster.epoch_offset),
+            lease_ms: u64::try_from(cluster.lease_duration.get().as_millis()).unwrap_or(u64::MAX),
             labels: hardware::labels().into_iter().chain(node.labels.clone()).collect(),
             application: self.application.to_owned(),
             version: self.version.to_owned(),
@@ -437,7 +440,7 @@ impl Applicant<'_> {
             if found.iter().all(|it| it.allowed_by != *allowed_by) {
                 let problem = format!(
                     "{module}: {count} saved calls of `{sender}` wait for {method}, which this version removes; wait until \
-                     `outpost deliveries` shows none"
+                     `outpost delivery list` shows none"
                 );
                 found.push(Incompatibility { problem, allowed_by: allowed_by.clone() });
             }
@@ -451,7 +454,7 @@ impl Applicant<'_> {
         let (successor, superseded) = watch::channel(None);
         let end = Arc::new(LeaseEnd::default());
         tasks.spawn(watchdog::watch(Arc::clone(&end)).boxed());
-        let length = self.settings.cluster.lease.get();
+        let length = self.settings.cluster.lease_duration.get();
         let renewal = lease_renewal::keep(log.clone(), length, held, Arc::clone(&end), Arc::clone(&self.obeyed));
         tasks.spawn(async move {
             successor.send_replace(Some(renewal.await));

@@ -18,12 +18,12 @@ fn known() -> BTreeMap<ModuleName, Vec<String>> {
 }
 
 /// Creates a policy, and an issuer whose tokens the policy accepts.
-fn load(folder: &Path, policy: &str, mode: CallersMode) -> (CallPolicy, Issuer) {
+fn load(dir: &Path, policy: &str, mode: AuthMode) -> (CallPolicy, Issuer) {
     let issuer = Issuer::new("1");
-    fs::write(folder.join("keys.json"), json!({ "keys": [issuer.jwk()] }).to_string()).unwrap();
-    fs::write(folder.join("policy.toml"), policy).unwrap();
-    let tokens = crate::config::TokenSettings { keys: folder.join("keys.json"), ..settings() };
-    let callers = CallerSettings { policy: Some(folder.join("policy.toml")), mode, tokens: Some(tokens) };
+    fs::write(dir.join("keys.json"), json!({ "keys": [issuer.jwk()] }).to_string()).unwrap();
+    fs::write(dir.join("policy.toml"), policy).unwrap();
+    let tokens = crate::config::JwtSettings { keys: dir.join("keys.json"), ..settings() };
+    let callers = AuthSettings { policy: Some(dir.join("policy.toml")), mode, jwt: Some(tokens) };
     (CallPolicy::load(&callers, known(), true).unwrap(), issuer)
 }
 
@@ -39,10 +39,12 @@ fn good(issuer: &Issuer) -> String {
 
 #[test]
 fn client_is_identified_by_token_and_certificate() {
-    let folder = tempfile::tempdir().unwrap();
-    let (policy, issuer) = load(folder.path(), "", CallersMode::Enforce);
-    let certified =
-        ClientCertificate { client: Arc::new(Client::new(Some("web".to_owned()), None)), expires: Duration::MAX };
+    let dir = tempfile::tempdir().unwrap();
+    let (policy, issuer) = load(dir.path(), "", AuthMode::Enforce);
+    let certified = ClientCertificate {
+        client: Arc::new(ClientIdentity::new(Some("web".to_owned()), None)),
+        expires: Duration::MAX,
+    };
     let token = good(&issuer);
     let client = |authorization: &[&str], certified| policy.client(&headers(authorization), certified);
 
@@ -67,9 +69,9 @@ fn client_is_identified_by_token_and_certificate() {
 
 #[test]
 fn policy_restricts_only_the_modules_that_it_names() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let text = "[orders]\nclients = [\"token\"]\n[cart]\nmodules = [\"orders\"]\n[payment]\nclients = []";
-    let (policy, issuer) = load(folder.path(), text, CallersMode::Enforce);
+    let (policy, issuer) = load(dir.path(), text, AuthMode::Enforce);
     let alice = policy.client(&headers(&[&format!("Bearer {}", good(&issuer))]), None).unwrap();
     let path = "/shop.v1.X/Y";
     assert_eq!(policy.admits(&module("orders"), path, None), Err(CallDenial::Nameless(module("orders"))));
@@ -81,9 +83,9 @@ fn policy_restricts_only_the_modules_that_it_names() {
 
 #[test]
 fn audit_mode_refuses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let text = "[orders]\nclients = []\nmodules = []";
-    let (policy, _) = load(folder.path(), text, CallersMode::Audit);
+    let (policy, _) = load(dir.path(), text, AuthMode::Audit);
     assert_eq!(policy.client(&headers(&["Bearer nonsense"]), None), Ok(None));
     assert_eq!(policy.admits(&module("orders"), "/shop.v1.Orders/Get", None), Ok(()));
     assert_eq!(policy.admits_module(&module("cart"), &module("orders"), "/shop.v1.Orders/Get"), Ok(()));
@@ -95,13 +97,13 @@ fn audit_mode_refuses_nothing() {
 /// A handle remembers the policy's answer only for one version of the policy.
 #[test]
 fn changed_policy_applies_to_existing_handles() {
-    let folder = tempfile::tempdir().unwrap();
-    let (policy, _) = load(folder.path(), "[orders]\nmodules = [\"cart\"]", CallersMode::Enforce);
+    let dir = tempfile::tempdir().unwrap();
+    let (policy, _) = load(dir.path(), "[orders]\nmodules = [\"cart\"]", AuthMode::Enforce);
     let cart = CallingModule::new(module("cart"));
     let to = module("orders");
     let admits = |method: &str| policy.admits_caller(&cart, &to, &format!("/shop.v1.Orders/{method}")).is_ok();
     let change = |text: &str| {
-        fs::write(folder.path().join("policy.toml"), text).unwrap();
+        fs::write(dir.path().join("policy.toml"), text).unwrap();
         for files in policy.follows() {
             files.follow();
             files.follow();
@@ -120,22 +122,22 @@ fn changed_policy_applies_to_existing_handles() {
 
 #[test]
 fn policy_with_unknown_names_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("policy.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("policy.toml");
     let load = |text: &str| {
         fs::write(&path, text).unwrap();
-        let callers = CallerSettings { policy: Some(path.clone()), ..CallerSettings::default() };
+        let callers = AuthSettings { policy: Some(path.clone()), ..AuthSettings::default() };
         CallPolicy::load(&callers, known(), false)
     };
     let fault = |text| load(text).unwrap_err().to_string();
     let unknown = fault("[order]\nclients = []");
-    assert!(unknown.contains("`callers.policy`") && unknown.contains("`order`"), "{unknown}");
+    assert!(unknown.contains("`auth.policy`") && unknown.contains("`order`"), "{unknown}");
     assert!(unknown.contains("cart, orders, payment"), "{unknown}");
     let unknown = fault("[orders.methods.\"shop.v1.Order/Get\"]\nclients = []");
     assert!(unknown.contains("`orders`") && unknown.contains("`shop.v1.Order`"), "{unknown}");
     assert!(unknown.contains("shop.v1.Orders"), "{unknown}");
     assert!(fault("[orders]\nmodules = [\"crat\"]").contains("`crat`"));
-    assert!(fault("[orders]\nclients = [\"scope:a\"]").contains("`callers.tokens`"));
-    assert!(fault("[orders]\nclients = [\"certificate\"]").contains("`ingress.tls.client_authorities`"));
+    assert!(fault("[orders]\nclients = [\"scope:a\"]").contains("`auth.jwt`"));
+    assert!(fault("[orders]\nclients = [\"certificate\"]").contains("`ingress.tls.client_ca`"));
     assert!(load("[orders.methods.\"shop.v1.Orders/Get\"]\nclients = []").is_ok());
 }

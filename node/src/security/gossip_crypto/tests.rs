@@ -82,9 +82,13 @@ fn pieces_of_incomplete_messages_are_forgotten() {
     let mut opener = opener();
     assert_eq!(opener.open(&ring(&[1]), &datagrams[0], NOW), Ok(None));
     assert!(opener.waiting > 0);
-    opener.forget(NOW + PATIENCE + 1);
+    opener.forget(NOW + REASSEMBLY_TIMEOUT_SECS + 1);
     assert_eq!(opener.waiting, 0);
-    assert_eq!(opener.open(&ring(&[1]), &datagrams[1], NOW + PATIENCE + 1), Ok(None), "it is not whole any more");
+    assert_eq!(
+        opener.open(&ring(&[1]), &datagrams[1], NOW + REASSEMBLY_TIMEOUT_SECS + 1),
+        Ok(None),
+        "it is not whole any more"
+    );
     // An empty piece takes memory, too.
     assert!(opener.waiting >= 3 * SLOT);
 }

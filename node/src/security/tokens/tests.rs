@@ -4,7 +4,7 @@ use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::json;
 
 use super::*;
-use crate::config::Span;
+use crate::config::HumanDuration;
 
 /// An issuer of tokens.
 pub(in crate::security) struct Issuer {
@@ -30,14 +30,14 @@ impl Issuer {
     }
 }
 
-pub(in crate::security) fn settings() -> TokenSettings {
-    TokenSettings {
+pub(in crate::security) fn settings() -> JwtSettings {
+    JwtSettings {
         keys: PathBuf::new(),
         issuer: "https://id.example".to_owned(),
         audiences: vec!["shop".to_owned(), "shop-test".to_owned()],
         algorithms: vec![TokenAlgorithm::ES256, TokenAlgorithm::RS256],
         scopes_claim: "scope".to_owned(),
-        leeway: Span::seconds(30),
+        leeway: HumanDuration::seconds(30),
     }
 }
 
@@ -154,7 +154,7 @@ fn ed25519_and_eddsa_are_one_algorithm() {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
     let signing = EncodingKey::from_ed_der(&key.serialize_der());
     let mut jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64URL_NOPAD.encode(key.public_key_raw()) });
-    let settings = TokenSettings { algorithms: vec![TokenAlgorithm::EdDSA], ..settings() };
+    let settings = JwtSettings { algorithms: vec![TokenAlgorithm::EdDSA], ..settings() };
     for name in ["EdDSA", "Ed25519"] {
         jwk["alg"] = json!(name);
         let tokens = Tokens::new(&set(std::slice::from_ref(&jwk)), &settings).unwrap();

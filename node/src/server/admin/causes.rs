@@ -20,7 +20,7 @@ use crate::{
 
 /// The most modules, and the most nodes, that a line names.
 const MAX_NAMES: usize = 12;
-/// The most reasons of the scheduler in one line. `outpost why` has all of them.
+/// The most reasons of the scheduler in one line. `outpost module describe` has all of them.
 const MAX_REASONS: usize = 4;
 
 /// Returns one line for each cause, root causes first. The caller reports a cluster that `lacks_majority`.
@@ -208,7 +208,9 @@ impl<'a> Causes<'a> {
         for (node, member) in members.iter().filter(|(_, member)| member.alive) {
             for (module, trouble) in member.troubles.iter().filter(|(module, _)| !explained.contains(module.as_str())) {
                 if let Some(reason) = &trouble.unreached {
-                    let text = format!("calls fail before they reach the module: {reason}; see `outpost why MODULE`");
+                    let text = format!(
+                        "calls fail before they reach the module: {reason}; see `outpost module describe MODULE`"
+                    );
                     self.add(Some(module.as_str()), Some(node), Identity::text(&text), &text);
                 }
             }
@@ -278,7 +280,7 @@ impl<'a> Causes<'a> {
                 continue;
             }
             let reasons = &part.problems[..part.problems.len().min(MAX_REASONS)];
-            let text = format!("{}; see `outpost why MODULE`", reasons.join("; "));
+            let text = format!("{}; see `outpost module describe MODULE`", reasons.join("; "));
             self.add(Some(&part.name), None, Identity::text(&text), &text);
         }
     }
@@ -306,9 +308,9 @@ mod tests {
     #[test]
     fn store_outage_is_one_line_and_hides_its_symptoms() {
         let reports = [
-            ["a", "cart", "store-away", "no connection"],
+            ["a", "cart", "store-unreachable", "no connection"],
             ["a", "cart", "store", "can't save"],
-            ["b", "orders", "store-away", "no connection"],
+            ["b", "orders", "store-unreachable", "no connection"],
             ["b", "site", "ejected", "avoids a"],
         ];
         assert_eq!(merged(&reports[3..]), ["site: on b, avoids a"]);
@@ -332,7 +334,7 @@ mod tests {
         let cart = ClusterModule { shards: ["cart/0", "cart/1", "cart/2"].map(unplaced).into(), ..unplaced("cart") };
         assert_eq!(
             lines(&State::default(), &Members::new(), &[cart, unplaced("orders")], false),
-            ["cart/0-2, orders: a: it is cordoned; b: it is draining; see `outpost why MODULE`"]
+            ["cart/0-2, orders: a: it is cordoned; b: it is draining; see `outpost module describe MODULE`"]
         );
     }
 }

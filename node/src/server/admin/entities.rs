@@ -130,10 +130,10 @@ impl Operators {
             0 => ("entity-import", "import entities".to_owned()),
             count => ("entity-deletion", format!("delete {count} of the entities")),
         };
-        let text = with_reason(format!("an operator asks to {what} in {module}"), &request.why);
+        let text = with_reason(format!("an operator asks to {what} in {module}"), &request.reason);
         if deleted > 0 || !self.imports.has(asker, &text) {
             let notice = Notice { module, kind: kind.to_owned(), text: text.clone() };
-            self.announce(asker, request.by.clone(), notice).await?;
+            self.announce(asker, request.author.clone(), notice).await?;
             self.imports.add(asker, text);
         }
         Ok(())

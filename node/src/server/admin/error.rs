@@ -43,14 +43,14 @@ pub(crate) enum AdminError {
     #[error("can't abort a move of module `{module}`: {problem}")]
     CannotAbort { module: ModuleName, problem: AbortError },
     #[error(
-        "the in-memory state of {} on {node} can't move and would be lost; drain the node anyway with --lose-state, or \
+        "the in-memory state of {} on {node} can't move and would be lost; drain the node anyway with --discard-state, or \
          register modules without state with `.stateless()`",
         outpost_proto::text::names(.modules)
     )]
     WouldLose { node: NodeId, modules: Vec<ModuleName> },
     #[error("node `{0}` is still running; stop it before you forget it")]
     StillAlive(NodeId),
-    #[error("module `{0}` is external or a pool, and has no replicas; change its rules with `outpost apply`")]
+    #[error("module `{0}` is external or a pool, and has no replicas; change its rules with `outpost placement apply`")]
     NoReplicas(ModuleName),
     #[error("{what} has {bytes} bytes, and 1024 are the most; write less")]
     TooLong { what: &'static str, bytes: usize },
@@ -80,13 +80,13 @@ impl AdminError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error(
-        "its state can't travel, and what it has in memory would be lost; move it all the same with --lose-state, or \
+        "its state can't travel, and what it has in memory would be lost; move it all the same with --discard-state, or \
          register it with `.stateless()` if it has none"
     )]
     FixedState,
-    #[error("its state can't follow it out of the program; move it all the same with --lose-state")]
+    #[error("its state can't follow it out of the program; move it all the same with --discard-state")]
     StateStaysInside,
-    #[error("it is pinned to {node} ({reason}); use `outpost unpin {}` first", .module.module())]
+    #[error("it is pinned to {node} ({reason}); use `outpost module unpin {}` first", .module.module())]
     Pinned { module: ModuleName, node: NodeId, reason: String },
     /// The scheduler rules out the target node.
     #[error("{reason}")]
@@ -97,9 +97,9 @@ pub(crate) enum MoveError {
     IndexOfShards,
     #[error("{0} is starting or moving; try again")]
     ShardBusy(ModuleName),
-    #[error("it is not placed yet; `outpost why` tells the reason")]
+    #[error("it is not placed yet; `outpost module describe` tells the reason")]
     NotPlaced,
-    #[error("it is a pool; choose its hosts with `require`, by `outpost apply`")]
+    #[error("it is a pool; choose its hosts with `require`, by `outpost placement apply`")]
     Pool,
     #[error("it is on its way back from its external address; try again")]
     Returning,
@@ -126,7 +126,7 @@ pub(crate) enum AbortError {
     NotMoving,
     #[error("the move that is under way is {id}, to {to}")]
     OtherMove { id: u64, to: NodeId },
-    #[error("name one of its shards, as `outpost modules --moving` lists them")]
+    #[error("name one of its shards, as `outpost module list --moving` lists them")]
     Sharded,
     #[error("it was too late: {event}")]
     TooLate { event: String },

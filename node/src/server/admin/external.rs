@@ -42,7 +42,7 @@ impl Operators {
             asker.may_change_all()?;
         }
         let loses = declared.state.is_some();
-        if loses && declared.sharding.is_none() && !request.lose_state && !rules.lose_state {
+        if loses && declared.sharding.is_none() && !request.discard_state && !rules.lose_state {
             return Err(AdminError::cannot_move(&module, TARGET, MoveError::StateStaysInside).into());
         }
         // These rules tell the kind for the return.
@@ -66,8 +66,8 @@ impl Operators {
             };
             return Err(AdminError::cannot_move(&module, TARGET, problem).into());
         }
-        let why = with_reason(format!("move {module} to {address}"), &request.why);
-        self.change(Some(version), asker, request.by, why, |_, _| Ok(document)).await
+        let why = with_reason(format!("move {module} to {address}"), &request.reason);
+        self.change(Some(version), asker, request.author, why, |_, _| Ok(document)).await
     }
 
     /// Takes an external module back into the program. The placement keeps its address, for the next move out.
@@ -104,9 +104,9 @@ impl Operators {
                     module: module.clone(),
                     expect: assignment.version,
                     change,
-                    why: request.why,
+                    why: request.reason,
                 };
-                self.propose(asker, request.by.clone(), command).await?;
+                self.propose(asker, request.author.clone(), command).await?;
             }
             Some(assignment)
                 if assignment.returning_from.is_none()
@@ -117,7 +117,7 @@ impl Operators {
             }
             _ => {}
         }
-        self.change(Some(version), asker, request.by, format!("move {module} back to {node}"), |_, _| Ok(document))
+        self.change(Some(version), asker, request.author, format!("move {module} back to {node}"), |_, _| Ok(document))
             .await
     }
 }
@@ -160,7 +160,7 @@ pub(super) fn describe(
     } else {
         let problems =
             reaches.iter().filter_map(|(node, reach)| Some(format!("from {node}, {}", reach.problem.as_ref()?)));
-        module.troubles.extend(problems.take(3));
+        module.runtime_problems.extend(problems.take(3));
         if reaches.iter().all(|(_, reach)| reach.up > 0) { "serving" } else { "degraded" }
     };
     ClusterModule { state: word.to_owned(), ..module }

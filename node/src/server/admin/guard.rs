@@ -81,8 +81,8 @@ impl GrpcService for Program {
         let in_flight = Some(InFlight::new(Some(self.in_flight.token()), CutOff::default()));
         let call = IncomingCall { in_flight, ..IncomingCall::new(Arc::clone(&self.slot), request) };
         let workers = self.workers.clone();
-        let answer = call.serve().map(|response| Ok((response, ())));
-        async move { workers.respond(Site::default(), CallContext::default(), answer).await }.boxed()
+        let future = call.serve().map(|response| Ok((response, ())));
+        async move { workers.respond(Site::default(), CallContext::default(), future).await }.boxed()
     }
 }
 

@@ -82,7 +82,7 @@ pub(crate) fn cluster(view: &View, state: &State, members: &Members, leadership:
         term: leadership.term,
         index: state.index,
         placement,
-        voters_set: state.voters_set,
+        desired_voters: state.voters_set,
         voters,
         nodes: nodes.collect(),
         modules,
@@ -190,7 +190,7 @@ impl<'a> Modules<'a> {
             epoch: assignment.map_or(0, |assignment| assignment.epoch.0),
             index: assignment.map_or(0, |assignment| assignment.version),
             hosts,
-            movement: assignment.and_then(|assignment| movement(module, assignment, members, self.leadership)),
+            active_move: assignment.and_then(|assignment| movement(module, assignment, members, self.leadership)),
             moving_to: assignment
                 .and_then(Assignment::movement)
                 .map(|moving| moving.to.node.to_string())
@@ -201,8 +201,8 @@ impl<'a> Modules<'a> {
                 expires_ms: pin.expires.map_or(0, |expires| expires.0),
             }),
             problems: self.problems.get(module).cloned().unwrap_or_default(),
-            troubles: self.troubles.get(module).cloned().unwrap_or_default(),
-            lost: lost.map(|lost| proto::Loss { at_ms: lost.at.0, text: lost.text.clone() }),
+            runtime_problems: self.troubles.get(module).cloned().unwrap_or_default(),
+            state_loss: lost.map(|lost| proto::StateLoss { at_ms: lost.at.0, text: lost.text.clone() }),
             ..proto::ClusterModule::default()
         }
     }
@@ -352,7 +352,7 @@ fn movement(
     assignment: &Assignment,
     members: &Members,
     leadership: &Leadership,
-) -> Option<proto::Movement> {
+) -> Option<proto::MoveStatus> {
     let movement = assignment.movement()?;
     let from =
         assignment.source().map_or_else(|| assignment.hosts().into_iter().next(), |from| Some(&from.who.node))?;
@@ -383,14 +383,14 @@ fn movement(
         _ if calls > 1 => format!("{calls} calls to end on {from}"),
         _ => format!("{to} to take the rest of its state"),
     };
-    Some(proto::Movement {
+    Some(proto::MoveStatus {
         id: movement.id,
         from: from.to_string(),
         to: to.to_string(),
         phase: phase.to_owned(),
-        begun_ms: movement.at.0,
+        started_ms: movement.at.0,
         bytes: target.map_or(0, |hosted| hosted.bytes),
-        by: movement.by.clone(),
+        author: movement.by.clone(),
         waits_for,
         calls,
         streams,
@@ -462,7 +462,7 @@ pub(crate) fn phases(state: &State, members: &Members, leadership: &Leadership) 
     let moving = state.assignments.iter().filter(|(module, _)| !module.is_shard());
     let phases = moving.filter_map(|(module, assignment)| {
         let movement = movement(module, assignment, members, leadership)?;
-        let proto::Movement { from, to, phase, waits_for, .. } = movement;
+        let proto::MoveStatus { from, to, phase, waits_for, .. } = movement;
         let text = match phase.as_str() {
             "copying" => format!("{to} takes the state of {module}, which {from} serves"),
             "draining" => format!("{from} is about to let go of {module}"),
@@ -488,7 +488,7 @@ pub(crate) fn event(event: &Event) -> proto::Event {
         kind: event.kind.clone(),
         module: event.module.as_ref().map(ToString::to_string).unwrap_or_default(),
         node: event.node.as_ref().map(ToString::to_string).unwrap_or_default(),
-        by: event.by.clone(),
+        author: event.by.clone(),
         text: event.text.clone(),
     }
 }
@@ -497,8 +497,8 @@ pub(crate) fn version(known: &SpecVersion) -> proto::PlacementVersion {
     proto::PlacementVersion {
         version: known.version,
         at_ms: known.at.0,
-        by: known.by.clone(),
-        why: known.why.clone(),
+        author: known.by.clone(),
+        reason: known.why.clone(),
         document: document::render(&known.spec),
     }
 }

@@ -18,7 +18,7 @@ impl Operators {
         module: &ModuleName,
         node: &NodeId,
         expect: Version,
-        MoveRequest { by, why, lose_state, .. }: MoveRequest,
+        MoveRequest { author: by, reason: why, discard_state: lose_state, .. }: MoveRequest,
     ) -> Result<Response<Changed>, Status> {
         let to = self.target(&self.state(), module, node, lose_state);
         let to = to.map_err(|problem| AdminError::cannot_move(module, node, problem))?;

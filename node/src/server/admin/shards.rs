@@ -30,7 +30,7 @@ impl Operators {
         };
         let expect = state.assignments.get(&module).map_or(0, |assignment| assignment.version);
         let split = Split { module: module.clone(), expect, count };
-        let index = self.propose(asker, request.by, Command::Split(split)).await?;
+        let index = self.propose(asker, request.author, Command::Split(split)).await?;
         let mut states = self.view.log.state();
         let over = states.wait_for(|state| {
             state.index >= index
@@ -43,7 +43,7 @@ impl Operators {
         let mut later = state.events.iter().filter(|event| event.index > index && !event.is_notice());
         let problem = match later.find(|event| event.module.as_ref() == Some(&module)) {
             Some(end) => format!("the split was given up, and may be tried again: {}", end.text),
-            None => "the split was given up; see `outpost events`".to_owned(),
+            None => "the split was given up; see `outpost cluster log`".to_owned(),
         };
         Err(AdminError::CannotSplit { module, problem })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use outpost_proto::{
-    admin::v1::{ClusterModule, Loss, ModuleHost, PlannedChange, Unplaced},
+    admin::v1::{ClusterModule, ModuleHost, PlannedChange, StateLoss, Unplaced},
     shard::abbreviate,
 };
 
@@ -33,13 +33,13 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
     hosts.sort_by_key(|host| (host.node.clone(), health(&host.state)));
     hosts.dedup_by(|a, b| a.node == b.node);
     let problems = shards.iter().flat_map(|shard| shard.problems.iter().map(|problem| (&*shard.name, problem)));
-    let losses: Vec<_> = shards.iter().filter_map(|shard| Some((&*shard.name, shard.lost.as_ref()?))).collect();
+    let losses: Vec<_> = shards.iter().filter_map(|shard| Some((&*shard.name, shard.state_loss.as_ref()?))).collect();
     let lost = losses.iter().max_by_key(|(_, lost)| lost.at_ms).map(|(last, lost)| {
         let text = match losses.len() {
             1 => format!("in shard {last}: {}", lost.text),
             count => format!("in {count} shards, most recently in {last}: {}", lost.text),
         };
-        Loss { text, at_ms: lost.at_ms }
+        StateLoss { text, at_ms: lost.at_ms }
     });
     ClusterModule {
         kind: "sharded".to_owned(),
@@ -51,7 +51,7 @@ pub(super) fn module(module: ClusterModule, shards: Vec<ClusterModule>) -> Clust
             .map(|(shards, _, problem)| format!("{shards}: {problem}"))
             .collect(),
         hosts,
-        lost: lost.into_iter().chain(module.lost.clone()).max_by_key(|lost| lost.at_ms),
+        state_loss: lost.into_iter().chain(module.state_loss.clone()).max_by_key(|lost| lost.at_ms),
         shards,
         ..module
     }

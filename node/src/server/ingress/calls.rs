@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     call::{
-        answer::CallAnswer,
+        call_response::CallResponse,
         ending::{CutOff, InFlight, Signal},
         fast_path::{self, page::PageCall},
         incoming::IncomingCall,
@@ -37,8 +37,8 @@ use crate::{
         requester::Requester,
     },
     executor::{CallTask, StreamExecutor, StreamPlace},
-    observe::figures::Source,
-    security::{CallDenial, CallPolicy, Client, ClientCertificate},
+    observe::stats::Source,
+    security::{CallDenial, CallPolicy, ClientCertificate, ClientIdentity},
 };
 
 /// The size from which an error's fields are sent as trailers. nginx takes no headers of more than 4,000 bytes.
@@ -68,7 +68,7 @@ pub(super) struct Calls {
 pub(super) struct AdmittedCall {
     slot: Arc<Slot>,
     method: MethodDelivery,
-    client: Option<Arc<Client>>,
+    client: Option<Arc<ClientIdentity>>,
     upload: Upload,
 }
 
@@ -119,10 +119,10 @@ impl Calls {
         slot: &Slot,
         method: MethodDelivery,
         request: &Request<Body>,
-    ) -> Result<Option<Arc<Client>>, CallError> {
+    ) -> Result<Option<Arc<ClientIdentity>>, CallError> {
         let size = headers::size(request.headers());
         if size > self.max_headers {
-            return Err(CallError::HeadersTooLarge { size, most: self.max_headers });
+            return Err(CallError::HeadersTooLarge { size, max: self.max_headers });
         }
         // The node's own services are open to everybody: health, and reflection if it is enabled.
         if slot.is_built_in() {
@@ -154,7 +154,12 @@ impl Calls {
         denial.into()
     }
 
-    fn ask_policy(&self, slot: &Slot, path: &str, request: &Request<Body>) -> Result<Option<Arc<Client>>, CallError> {
+    fn ask_policy(
+        &self,
+        slot: &Slot,
+        path: &str,
+        request: &Request<Body>,
+    ) -> Result<Option<Arc<ClientIdentity>>, CallError> {
         let certificate = request.extensions().get::<ClientCertificate>();
         Ok(self.policy.admit(slot.module(), path, request.headers(), certificate)?)
     }
@@ -210,9 +215,9 @@ impl Calls {
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
         let callers = self.callers;
-        let response = self.serve(admitted, request, streams, peer).map(move |answer| match answer {
-            CallAnswer::Response(response) if callers == Callers::Clients => Ok(with_trailers(response)),
-            answer => Ok(answer.into_response()),
+        let response = self.serve(admitted, request, streams, peer).map(move |call_response| match call_response {
+            CallResponse::Response(response) if callers == Callers::Clients => Ok(with_trailers(response)),
+            call_response => Ok(call_response.into_response()),
         });
         response.boxed()
     }
@@ -239,7 +244,7 @@ impl Calls {
         let method = slot.service.deliveries.of(request.uri().path());
         let client = if is_client { self.client(slot, method, request)? } else { None };
         if self.refusing.is_given() && !slot.is_built_in() {
-            return Err(CallError::Stopped { module: slot.module().clone(), epoch: slot.epoch() });
+            return Err(CallError::ModuleStopped { module: slot.module().clone(), epoch: slot.epoch() });
         }
         let upload = match &self.intake {
             // The services between nodes have limits of their own, and must work on a node that is full.
@@ -267,7 +272,7 @@ impl Calls {
 
     /// Returns the requester of a client's call. The client is known by its name, by the address that a proxy tells, or by
     /// the address of its connection.
-    fn requester(&self, of_connection: Requester, client: Option<&Client>, headers: &HeaderMap) -> Requester {
+    fn requester(&self, of_connection: Requester, client: Option<&ClientIdentity>, headers: &HeaderMap) -> Requester {
         if let Some(client) = client {
             return of_connection.with_client(client.key());
         }
@@ -286,7 +291,7 @@ impl Calls {
         mut request: Request<Body>,
         streams: Option<&StreamExecutor>,
         Peer { cut, requester }: Peer,
-    ) -> impl Future<Output = CallAnswer> + Send + use<> {
+    ) -> impl Future<Output = CallResponse> + Send + use<> {
         let token = if slot.is_built_in() { None } else { Some(self.in_flight.token()) };
         let in_flight = InFlight::new(token, cut.clone());
         let mut task = CallTask::Own;
@@ -324,19 +329,19 @@ impl Calls {
             in_flight: Some(in_flight),
             task,
             first_attempt: None,
-            is_impatient: false,
+            fails_fast: false,
         }
-        .answer();
-        cut.unless_cut(Box::pin(served)).map(|answer| match answer {
-            Some(answer) => answer,
-            None => CallAnswer::Response(Status::from(CallError::NodeStops { module }).into_http()),
+        .respond();
+        cut.unless_cut(Box::pin(served)).map(|response| match response {
+            Some(response) => response,
+            None => CallResponse::Response(Status::from(CallError::NodeStopping { module }).into_http()),
         })
     }
 }
 
 fn grpc_format(request: &mut Request<Body>) -> Result<Format, CallError> {
     match request.uri().query() {
-        Some(query) => Err(CallError::NotAMethod(format!("{}?{query:.80}", request.uri().path()))),
+        Some(query) => Err(CallError::InvalidPath(format!("{}?{query:.80}", request.uri().path()))),
         None => Format::of_grpc(request),
     }
 }

@@ -82,10 +82,10 @@ impl<'a> ConnectionLimiter<'a> {
     /// Serves a connection in a task of `open`, or closes it if the limit is reached.
     fn admit(&mut self, open: &mut JoinSet<()>, stream: TcpStream) {
         let connection = self.connection;
-        let most = connection.settings.max_connections;
+        let max = connection.settings.max_connections;
         // Only the calls of clients tell whether a connection is in use.
-        if open.len() < most || connection.front.has_clients() && self.candidates.displace() {
-            let activity = Activity::new(Arc::clone(&connection.front.answers), connection.passing.clone());
+        if open.len() < max || connection.front.has_clients() && self.candidates.displace() {
+            let activity = Activity::new(Arc::clone(&connection.front.responses), connection.passing.clone());
             self.candidates.add(&activity, open.len());
             self.number = self.number.wrapping_add(1);
             open.spawn(connection.clone().serve(stream, self.number, activity).boxed());
@@ -95,7 +95,7 @@ impl<'a> ConnectionLimiter<'a> {
         // elsewhere.
         drop(stream);
         if self.refusals.may_log() {
-            tracing::warn!(max_connections = most, "closed a new connection: too many are open");
+            tracing::warn!(max_connections = max, "closed a new connection: too many are open");
         }
     }
 }
@@ -111,7 +111,7 @@ pub(super) async fn accept(
     let mut open = JoinSet::new();
     let mut limiter = ConnectionLimiter::new(&connection);
     let mut failures = 0;
-    let mut reaping = pin!(connection.front.answers.reap());
+    let mut reaping = pin!(connection.front.responses.reap());
     loop {
         connections.store(open.len(), Ordering::Relaxed);
         let stream = tokio::select! {

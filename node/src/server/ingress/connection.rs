@@ -31,7 +31,7 @@ use super::{
 use crate::{
     call::activity::Activity,
     config::IngressSettings,
-    context::{requester::Requester, web::Remote},
+    context::{requester::Requester, web::ConnectionInfo},
     executor::{CoalescedWrites, ConnectionTask, MovableStream, Relocation, StreamExecutor},
     link::{CONNECTION_WINDOW, MAX_FORGOTTEN, MAX_HEADERS, MAX_IN_A_FRAME, STREAM_WINDOW},
     machine::{Runtimes, TcpStream},
@@ -107,7 +107,7 @@ pub(super) struct Connection {
 /// The other end of a connection, as budgets and as web modules see it.
 struct RemoteClient {
     requester: Requester,
-    remote: Remote,
+    remote: ConnectionInfo,
 }
 
 impl Connection {
@@ -132,7 +132,7 @@ impl Connection {
         let peer_address = stream.connect_info().remote_addr();
         let requester = Requester::new(peer_address.map_or(0, |address| network(address.ip())), number);
         let address = peer_address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip().to_canonical());
-        let client = RemoteClient { requester, remote: Remote { address, is_secure: self.tls.is_some() } };
+        let client = RemoteClient { requester, remote: ConnectionInfo { address, is_secure: self.tls.is_some() } };
         let Some(acceptor) = &self.tls else {
             return self.serve_http(stream, streams, client, activity, None, ConnectionLifetime::default()).await;
         };

@@ -15,12 +15,12 @@ use tower_http::cors::{CorsLayer, ExposeHeaders};
 
 use super::{
     calls::{Callers, Calls, Peer},
-    early_answer::{self, Progress},
+    early_response::{self, Progress},
     intake::Intake,
     json::{self, JsonIngress},
     mux_server::{self, LargeResponses},
     origins::Origins,
-    unread_answer::CountedBody,
+    unread_response::CountedBody,
     web::{Site, Visitor, WebIngress, sockets::Sockets},
 };
 use crate::{
@@ -33,10 +33,10 @@ use crate::{
     },
     config::IngressSettings,
     context::error::CallError,
-    executor::{Quickness, Standby, StreamExecutor, StreamPlace},
+    executor::{InlineTracker, Standby, StreamExecutor, StreamPlace},
     link::{CARRY, cluster_check, received_body::ReceivedBody},
     security::{CallPolicy, RemoteEnd},
-    server::plain_http::Answer,
+    server::plain_http::PlainResponse,
 };
 
 /// The services that the control threads serve. They run no code of a module, and have connections of their own.
@@ -53,20 +53,20 @@ pub(crate) struct Front {
     sites: Option<Arc<WebIngress>>,
     origins: Arc<Origins>,
     /// The memory for answers that clients have yet to read.
-    pub(super) answers: Arc<MemoryLimit>,
+    pub(super) responses: Arc<MemoryLimit>,
     pub(super) standby: Arc<Standby>,
 }
 
 /// The service for all requests that are neither gRPC nor gRPC-Web.
 struct JsonService {
-    door: JsonIngress,
+    transcoder: JsonIngress,
     calls: Calls,
     cors: CorsLayer,
 }
 
 impl JsonService {
     async fn serve(self: Arc<Self>, request: Request<Body>, peer: Peer) -> Result<Response<Body>, Infallible> {
-        Ok(self.door.serve(&self.calls, request, peer).await)
+        Ok(self.transcoder.serve(&self.calls, request, peer).await)
     }
 
     /// Serves a page. The page may read each header, since a unary call has its trailers there.
@@ -93,8 +93,8 @@ impl Front {
         let calls = Calls { policy, max_headers, in_flight, address_header, ..Calls::of(table, Callers::Clients) };
         let origins = Arc::new(Origins::new(&settings.allowed_origins));
         let web = settings.grpc_web.then(|| origins.cors());
-        let answers = MemoryLimit::new(settings.max_response_bytes.in_memory());
-        Self { calls, web, json: None, sites: None, origins, answers, standby: Arc::default() }
+        let responses = MemoryLimit::new(settings.max_response_bytes.in_memory());
+        Self { calls, web, json: None, sites: None, origins, responses, standby: Arc::default() }
     }
 
     /// Receives requests within these bounds.
@@ -109,8 +109,8 @@ impl Front {
 
     /// Serves the Connect protocol and HTTP rules too, if the settings allow it. Each service comes with its descriptors.
     pub(crate) fn with_json(self, descriptors: BTreeMap<String, &'static [u8]>, settings: &IngressSettings) -> Self {
-        let door = JsonIngress::new(descriptors, settings);
-        let json = JsonService { door, calls: self.calls.clone(), cors: self.origins.cors() };
+        let transcoder = JsonIngress::new(descriptors, settings);
+        let json = JsonService { transcoder, calls: self.calls.clone(), cors: self.origins.cors() };
         Self { json: settings.json.then(|| Arc::new(json)), ..self }
     }
 
@@ -128,7 +128,7 @@ impl Front {
     /// Returns whether a path belongs to a service or to an HTTP rule. These come before web modules.
     pub(crate) fn is_api(&self, path: &str) -> bool {
         let service = path.split('/').nth(1).unwrap_or_default();
-        self.calls.table.has(service) || self.json.as_ref().is_some_and(|json| json.door.has_rule(path))
+        self.calls.table.has(service) || self.json.as_ref().is_some_and(|json| json.transcoder.has_rule(path))
     }
 
     /// Makes a front for other nodes. It trusts what they report about a call.
@@ -140,7 +140,7 @@ impl Front {
             json: None,
             sites: None,
             origins: Arc::default(),
-            answers: MemoryLimit::new(usize::MAX),
+            responses: MemoryLimit::new(usize::MAX),
             standby: Arc::default(),
         }
     }
@@ -178,7 +178,7 @@ impl Front {
     }
 
     /// Serves a call that another node has sent in the shared stream.
-    pub(crate) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+    pub(crate) async fn respond(&self, request: Request<Body>) -> Response<Body> {
         // Services between nodes need the identity of the peer, which a call in the shared stream does not carry.
         if request.uri().path().starts_with("/outpost.cluster.") {
             return Status::unimplemented("this service is not called by way of a link").into_http();
@@ -205,9 +205,9 @@ impl Front {
     }
 
     /// Returns the record of a unary method of a module.
-    pub(crate) fn quickness(&self, path: &[u8]) -> Option<&Arc<Quickness>> {
+    pub(crate) fn inline_tracker(&self, path: &[u8]) -> Option<&Arc<InlineTracker>> {
         let path = str::from_utf8(path).ok()?;
-        self.calls.table.find(path).ok()?.service.quickness(path)
+        self.calls.table.find(path).ok()?.service.inline_tracker(path)
     }
 
     /// Returns the answers that other nodes may fetch.
@@ -262,7 +262,7 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         if self.front.is_for_others(&request) {
-            return Box::pin(ready(Ok(Status::from(CallError::OtherCluster).into_http())));
+            return Box::pin(ready(Ok(Status::from(CallError::WrongCluster).into_http())));
         }
         let version = request.version();
         let mut request = request.map(|body| ReceivedBody::new(body, version));
@@ -283,23 +283,23 @@ impl<I: Clone + Send + Sync + 'static> hyper::service::Service<Request<Incoming>
                 self.streams.turn().skip();
                 request.extensions_mut().insert(self.streams.clone());
             }
-            return self.answer(request);
+            return self.respond(request);
         }
         // With one request at a time, a turn gathers nothing. And a socket outlasts the loop that gives the turns.
         if version < Version::HTTP_2 {
             self.streams.turn().skip();
         }
-        let (mut request, progress) = early_answer::watch(request);
+        let (mut request, progress) = early_response::watch(request);
         let is_head = request.method() == Method::HEAD;
         let exchange = ClientExchange { progress, connection: Arc::clone(&self.visitor.activity), is_head };
-        if let Some((door, site)) = self.site(&request) {
-            return Arc::clone(door)
+        if let Some((transcoder, site)) = self.site(&request) {
+            return Arc::clone(transcoder)
                 .serve(site, request, self.visitor.clone())
                 .map(|response| Ok(exchange.finish(response)))
                 .boxed();
         }
         request.extensions_mut().insert(self.info.clone());
-        self.answer(request).map_ok(|response| exchange.finish(response)).boxed()
+        self.respond(request).map_ok(|response| exchange.finish(response)).boxed()
     }
 }
 
@@ -318,22 +318,22 @@ impl ClientExchange {
         } else {
             response.map(|body| Body::new(CountedBody::new(body, self.connection)))
         };
-        self.progress.answer(response)
+        self.progress.respond(response)
     }
 }
 
 impl<I> ConnectionService<I> {
     /// Finds the web module that a request is for.
     fn site(&self, request: &Request<Body>) -> Option<(&Arc<WebIngress>, usize)> {
-        let door = self.front.sites.as_ref()?;
+        let transcoder = self.front.sites.as_ref()?;
         if has_grpc_type(request) {
             return None;
         }
-        let site = door.find(request)?;
-        if self.front.is_api(request.uri().path()) { None } else { Some((door, site)) }
+        let site = transcoder.find(request)?;
+        if self.front.is_api(request.uri().path()) { None } else { Some((transcoder, site)) }
     }
 
-    fn answer(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+    fn respond(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         // The node that a page has called has judged its origin.
         if self.front.callers() == Callers::Clients
             && let Err(refusal) = self.front.origins.check_call(&request)
@@ -400,12 +400,13 @@ fn kind(request: &Request<Body>) -> Kind {
 /// takes the answer for a success.
 fn not_grpc() -> Response<Body> {
     const TEXT: &str = "This is a gRPC server: call it by gRPC over HTTP/2, or by gRPC-Web, with protobuf messages.\n";
-    let answer = Answer { status: StatusCode::UNSUPPORTED_MEDIA_TYPE, content_type: "text/plain", text: TEXT.into() };
-    answer.into_response().map(Body::new)
+    let response =
+        PlainResponse { status: StatusCode::UNSUPPORTED_MEDIA_TYPE, content_type: "text/plain", text: TEXT.into() };
+    response.into_response().map(Body::new)
 }
 
 fn not_post() -> Response<Body> {
-    let mut response = Answer::text(StatusCode::METHOD_NOT_ALLOWED, "A gRPC call is a POST.\n").into_response();
+    let mut response = PlainResponse::text(StatusCode::METHOD_NOT_ALLOWED, "A gRPC call is a POST.\n").into_response();
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
     response.map(Body::new)
 }

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     BoxError,
     call::{slot::Slot, table::Table},
-    config::{IngressSettings, Size},
+    config::{ByteSize, IngressSettings},
     context::message::{Request, Response},
     host::local::GrpcService,
     link::frame,
@@ -72,7 +72,7 @@ fn request(data: &[u8]) -> Option<http::Request<&[u8]>> {
 
 /// Serves a request whose body comes in frames of `frame_size` bytes. Returns the response head, and the body if it is complete.
 async fn serve(
-    door: &JsonIngress,
+    transcoder: &JsonIngress,
     calls: &Calls,
     request: &http::Request<&[u8]>,
     frame_size: usize,
@@ -81,25 +81,25 @@ async fn serve(
         request.body().chunks(frame_size).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
     let frames: Vec<_> = frames.collect();
     let body = if frames.is_empty() { Body::empty() } else { Body::new(StreamBody::new(stream::iter(frames))) };
-    let (head, body) = door.serve(calls, request.clone().map(|_| body), Peer::default()).await.into_parts();
+    let (head, body) = transcoder.serve(calls, request.clone().map(|_| body), Peer::default()).await.into_parts();
     (head, body.collect().await.map(|whole| whole.to_bytes()).ok())
 }
 
 /// Serves a request twice: with its body in one frame, and in many. The answers must be the same, an answer that calls itself
 /// JSON must be JSON, and no memory may stay reserved.
-pub fn json_door(data: &[u8]) {
-    static DOOR: LazyLock<(JsonIngress, Calls, Runtime)> = LazyLock::new(|| {
-        let settings = IngressSettings { max_message_size: Size::kibibytes(64), ..IngressSettings::default() };
+pub fn json_ingress(data: &[u8]) {
+    static FIXTURE: LazyLock<(JsonIngress, Calls, Runtime)> = LazyLock::new(|| {
+        let settings = IngressSettings { max_message_size: ByteSize::kibibytes(64), ..IngressSettings::default() };
         let slot = Slot::built_in(SERVICE, Box::new(Echo));
         slot.service.deliveries.learn(SERVICE, &DESCRIPTORS);
         let calls = Calls::of(Arc::new(Table::new([Arc::new(slot)])), Callers::Clients);
         let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
         (JsonIngress::new(services(), &settings), Calls { intake: Some(Intake::new(&settings)), ..calls }, runtime)
     });
-    let (door, calls, runtime) = &*DOOR;
+    let (transcoder, calls, runtime) = &*FIXTURE;
     let Some(request) = request(data) else { return };
-    let (head, body) = runtime.block_on(serve(door, calls, &request, usize::MAX));
-    let (other_head, other_body) = runtime.block_on(serve(door, calls, &request, 3));
+    let (head, body) = runtime.block_on(serve(transcoder, calls, &request, usize::MAX));
+    let (other_head, other_body) = runtime.block_on(serve(transcoder, calls, &request, 3));
     let has_deadline = ["connect-timeout-ms", "grpc-timeout"].iter().any(|name| request.headers().contains_key(*name));
     assert!(has_deadline || (head.status, &body) == (other_head.status, &other_body), "{body:?} is not {other_body:?}");
     let is_json = head.headers[header::CONTENT_TYPE] == "application/json"

@@ -217,11 +217,11 @@ impl Messages {
     /// Reads a request to its end, and returns its only message.
     async fn only(mut self) -> Result<(Bytes, Reservation), Status> {
         let framed = match self.format.has_envelopes {
-            true => self.envelope().await?.ok_or(CallError::NotOneMessage("none"))?,
+            true => self.envelope().await?.ok_or(CallError::InvalidMessageCount("none"))?,
             false => self.bare().await?,
         };
         if self.has_more().await? {
-            return Err(CallError::NotOneMessage("more").into());
+            return Err(CallError::InvalidMessageCount("more").into());
         }
         Ok((self.decode(framed)?, self.reservation))
     }
@@ -266,7 +266,7 @@ impl Messages {
         if let flags @ 2.. = self.unread[0] {
             let problem =
                 format!("it begins with the byte {flags}; a message needs an envelope, which begins with 0 or 1");
-            return Err(CallError::BadRequest(problem).into());
+            return Err(CallError::InvalidRequest(problem).into());
         }
         // Most messages come in one frame, and need no copy.
         if let Some(size) = framed_size(&self.unread).filter(|size| *size <= self.unread.len()) {
@@ -283,7 +283,7 @@ impl Messages {
         }
         self.fill(&mut framed, size).await?;
         if framed.bytes().len() < size {
-            return Err(CallError::BadRequest("it ends within a message".to_owned()).into());
+            return Err(CallError::InvalidRequest("it ends within a message".to_owned()).into());
         }
         Ok(Some(framed.freeze()))
     }
@@ -291,12 +291,12 @@ impl Messages {
     /// Returns the whole body, as a message with a prefix.
     async fn bare(&mut self) -> Result<Bytes, Status> {
         let announced = self.body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
-        let most = PREFIX.saturating_add(announced.unwrap_or(self.max_message));
-        self.check(most)?;
+        let max = PREFIX.saturating_add(announced.unwrap_or(self.max_message));
+        self.check(max)?;
         let mut framed = MessageBuffer::Heap(vec![0; PREFIX]);
-        self.fill(&mut framed, most).await?;
+        self.fill(&mut framed, max).await?;
         if self.has_more().await? {
-            return Err(CallError::TooLarge { most: self.max_message }.into());
+            return Err(CallError::RequestTooLarge { max: self.max_message }.into());
         }
         seal(framed.bytes());
         framed.bytes()[0] = if self.format.encoding.is_some() { COMPRESSED } else { 0 };
@@ -351,7 +351,7 @@ impl Messages {
         self.reservation.lag(wait.credit, evicted.clone());
         let frame = tokio::select! {
             biased;
-            () = sleep_until(wait.until) => Err(CallError::SlowRequest(self.timeout)),
+            () = sleep_until(wait.until) => Err(CallError::RequestTimeout(self.timeout)),
             // The reservation has the error.
             () = evicted.cancelled() => Ok(None),
             frame = self.body.frame() => Ok(frame),
@@ -364,7 +364,7 @@ impl Messages {
     fn decode(&mut self, framed: Bytes) -> Result<Bytes, CallError> {
         let plain = match (framed[0], self.format.encoding) {
             (COMPRESSED, Some(encoding)) => Some(encoding.decompress(&framed[PREFIX..], self.max_message)?),
-            (COMPRESSED, None) => return Err(CallError::NoEncoding),
+            (COMPRESSED, None) => return Err(CallError::MissingEncoding),
             _ if self.format.translator.is_none() => return Ok(framed),
             _ => None,
         };
@@ -387,7 +387,11 @@ impl Messages {
 
     /// Checks the size of a message with its prefix.
     fn check(&self, size: usize) -> Result<(), CallError> {
-        if size - PREFIX > self.max_message { Err(CallError::TooLarge { most: self.max_message }) } else { Ok(()) }
+        if size - PREFIX > self.max_message {
+            Err(CallError::RequestTooLarge { max: self.max_message })
+        } else {
+            Ok(())
+        }
     }
 
     fn reserve(&mut self, size: usize) -> Result<(), CallError> {
@@ -405,6 +409,6 @@ fn seal(framed: &mut [u8]) {
 fn unreadable(error: Status) -> Status {
     match error.code() {
         Code::Cancelled | Code::Aborted => error,
-        _ => CallError::BadRequest(error.message().to_owned()).into(),
+        _ => CallError::InvalidRequest(error.message().to_owned()).into(),
     }
 }

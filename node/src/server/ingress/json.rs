@@ -22,7 +22,7 @@ use outpost_proto::descriptors::decode;
 
 use super::calls::{Calls, Peer};
 use crate::{
-    call::answer::CallAnswer,
+    call::call_response::CallResponse,
     config::IngressSettings,
     context::{
         error::CallError,
@@ -54,20 +54,20 @@ impl Codec {
     fn write(&self, message: &[u8], out: &mut Vec<u8>) -> Result<Option<HeaderValue>, CallError> {
         match self {
             Self::Proto => out.extend_from_slice(message),
-            Self::Json(api, method) => api.write(method, None, message, out).map_err(CallError::BadResponse)?,
+            Self::Json(api, method) => api.write(method, None, message, out).map_err(CallError::InvalidResponse)?,
             Self::Rule(api, rule) if rule.gives_bytes => {
-                let body = api.body_of(rule, message).map_err(CallError::BadResponse)?;
+                let body = api.body_of(rule, message).map_err(CallError::InvalidResponse)?;
                 out.extend_from_slice(body.data);
                 if body.content_type.is_empty() {
                     return Ok(Some(response::BYTES));
                 }
                 return match HeaderValue::from_bytes(body.content_type.as_bytes()) {
                     Ok(content_type) => Ok(Some(content_type)),
-                    Err(_) => Err(CallError::BadResponse("its `content_type` can't be a header".to_owned())),
+                    Err(_) => Err(CallError::InvalidResponse("its `content_type` can't be a header".to_owned())),
                 };
             }
             Self::Rule(api, rule) => {
-                api.write(&rule.method, rule.response_field, message, out).map_err(CallError::BadResponse)?
+                api.write(&rule.method, rule.response_field, message, out).map_err(CallError::InvalidResponse)?
             }
         }
         Ok(None)
@@ -118,17 +118,17 @@ impl JsonIngress {
                 Err(status) => admitted = Err(status),
             }
         }
-        let answer = match admitted {
+        let call_response = match admitted {
             Ok(admitted) => calls.serve(admitted, request, None, peer).await,
-            Err(status) => CallAnswer::Response(status.into_http()),
+            Err(status) => CallResponse::Response(status.into_http()),
         };
         let Translation { codec, streams, gzip, is_get, .. } = translation;
-        let mut response = match answer {
-            CallAnswer::Message { fields, message, .. } if !streams => {
+        let mut response = match call_response {
+            CallResponse::Message { fields, message, .. } if !streams => {
                 response::message(&codec, gzip, fields, &message)
             }
             // The rest is boxed, so that calls of the fast path do not carry its size.
-            answer => Box::pin(response::translate(codec, streams, gzip, answer.into_response())).await,
+            call_response => Box::pin(response::translate(codec, streams, gzip, call_response.into_response())).await,
         };
         if is_get {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("accept-encoding, origin"));

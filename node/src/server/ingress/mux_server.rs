@@ -109,14 +109,14 @@ impl GrpcService for MuxServer {
             let status = Status::unimplemented(format!("there is no method `{}` here", request.uri().path()));
             return ready(Ok(status.into_http())).boxed();
         }
-        let outgoing = AnswerQueue::default();
+        let outgoing = ResponseQueue::default();
         let ending = request.extensions().get::<Ending>().cloned().unwrap_or_default();
         let Some(streams) = request.extensions().get::<StreamExecutor>().cloned() else {
             return ready(Ok(Status::internal("this call has not come by a connection").into_http())).boxed();
         };
         let calls = Streaming::new_request(ProstDecoder::default(), request.into_body(), None, None);
         let serving = serve(calls, MuxCalls::new(streams), Arc::clone(&self.front), ending, outgoing.clone()).boxed();
-        let mut response = http::Response::new(Body::new(Answers::new(outgoing, serving)));
+        let mut response = http::Response::new(Body::new(MuxResponseBody::new(outgoing, serving)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         ready(Ok(response)).boxed()
     }
@@ -126,24 +126,24 @@ impl GrpcService for MuxServer {
 ///
 /// This is not a channel of tokio: each answer would then use up some of the module's cooperative budget.
 #[derive(Debug, Clone, Default)]
-struct AnswerQueue(Arc<Mutex<Queue>>);
+struct ResponseQueue(Arc<Mutex<Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    answers: Outbox,
+    responses: Outbox,
     /// The waker of the stream, while it waits for an answer.
     stream: Option<Waker>,
     /// The waker of the task that reads calls, while too many answers wait.
     reader: Option<Waker>,
 }
 
-impl AnswerQueue {
+impl ResponseQueue {
     /// Queues an answer. The queue is bounded: each call has one answer, and no call is read while too many answers
     /// wait.
-    fn put(&self, answer: carry_response::Frame) {
+    fn put(&self, response: carry_response::Frame) {
         let stream = {
             let mut queue = self.0.lock();
-            queue.answers.put(|to| frame::put_response(answer, to));
+            queue.responses.put(|to| frame::put_response(response, to));
             queue.stream.take()
         };
         if let Some(stream) = stream {
@@ -155,7 +155,7 @@ impl AnswerQueue {
     async fn room(&self) {
         poll_fn(|cx| {
             let mut queue = self.0.lock();
-            if queue.answers.size() < MAX_UNSENT {
+            if queue.responses.size() < MAX_UNSENT {
                 return Poll::Ready(());
             }
             queue.reader = Some(cx.waker().clone());
@@ -166,21 +166,21 @@ impl AnswerQueue {
 
     /// Takes the next answers, if there are any.
     fn take(&self) -> Option<Bytes> {
-        let (answers, reader) = {
+        let (responses, reader) = {
             let mut queue = self.0.lock();
-            let answers = queue.answers.take()?;
-            (answers, if queue.answers.size() < MAX_UNSENT { queue.reader.take() } else { None })
+            let responses = queue.responses.take()?;
+            (responses, if queue.responses.size() < MAX_UNSENT { queue.reader.take() } else { None })
         };
         if let Some(reader) = reader {
             reader.wake();
         }
-        Some(answers)
+        Some(responses)
     }
 
     /// Wakes the stream when there is an answer, which may be now.
     fn listen(&self, cx: &Context<'_>) {
         let mut queue = self.0.lock();
-        if queue.answers.size() == 0 {
+        if queue.responses.size() == 0 {
             queue.stream = Some(cx.waker().clone());
         } else {
             drop(queue);
@@ -190,8 +190,8 @@ impl AnswerQueue {
 }
 
 /// The body of the response: answers, and finally the status OK. Dropping it ends the calls.
-struct Answers {
-    answers: AnswerQueue,
+struct MuxResponseBody {
+    responses: ResponseQueue,
     /// Reads calls, and begins them.
     serving: Option<BoxFuture<'static, ()>>,
     /// Whether the connection is to send its data before more is read. It sends when nothing is ready.
@@ -202,13 +202,13 @@ struct Answers {
     inward: PollLoop,
 }
 
-impl Answers {
-    fn new(answers: AnswerQueue, serving: BoxFuture<'static, ()>) -> Self {
-        Self { answers, serving: Some(serving), sends: false, ended: false, inward: PollLoop::new() }
+impl MuxResponseBody {
+    fn new(responses: ResponseQueue, serving: BoxFuture<'static, ()>) -> Self {
+        Self { responses, serving: Some(serving), sends: false, ended: false, inward: PollLoop::new() }
     }
 }
 
-impl http_body::Body for Answers {
+impl http_body::Body for MuxResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -216,9 +216,9 @@ impl http_body::Body for Answers {
         let this = &mut *self;
         this.inward.listen(cx);
         loop {
-            if let Some(answers) = this.answers.take() {
+            if let Some(responses) = this.responses.take() {
                 this.sends = true;
-                return Poll::Ready(Some(Ok(Frame::data(answers))));
+                return Poll::Ready(Some(Ok(Frame::data(responses))));
             }
             // The calls that still ran have ended with `serving`.
             let Some(serving) = &mut this.serving else {
@@ -232,7 +232,7 @@ impl http_body::Body for Answers {
                 if this.inward.is_rung() {
                     cx.waker().wake_by_ref();
                 }
-                this.answers.listen(cx);
+                this.responses.listen(cx);
                 return Poll::Pending;
             }
             if this.inward.poll_once(cx, |cx| serving.as_mut().poll(cx)).is_ready() {
@@ -249,7 +249,7 @@ async fn serve(
     running: MuxCalls,
     front: Arc<Front>,
     ending: Ending,
-    to: AnswerQueue,
+    to: ResponseQueue,
 ) {
     let mut frames = 0;
     let mut last = 0;
@@ -282,11 +282,11 @@ async fn serve(
                     let id = call.id;
                     last = last.max(id);
                     // A larger message takes long in any method, and other threads can share that work.
-                    let quickness = match Lane::of(call.body.len()) {
-                        Lane::Small => front.quickness(&call.path).cloned(),
+                    let inline_tracker = match Lane::of(call.body.len()) {
+                        Lane::Small => front.inline_tracker(&call.path).cloned(),
                         Lane::Bulk => None,
                     };
-                    running.begin(id, quickness, run(call, Arc::clone(&front), to.clone()));
+                    running.begin(id, inline_tracker, run(call, Arc::clone(&front), to.clone()));
                 }
                 Ok(Some(CarryRequest { frame: Some(carry_request::Frame::Cancelled(id)) })) => running.cancel(id),
                 // The frame is of a later version.
@@ -309,7 +309,7 @@ async fn serve(
 }
 
 /// Runs a call.
-fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
+fn run(call: MuxCall, front: Arc<Front>, to: ResponseQueue) -> BoxFuture<'static, ()> {
     let id = call.id;
     let lane = Lane::of(call.body.len());
     let call = if lane == Lane::Bulk { frame::detached(call) } else { call };
@@ -317,11 +317,11 @@ fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, 
         // The call counts as in flight until its answer is on its way.
         Ok((mut execution, in_flight)) => Box::pin(async move {
             let _in_flight = in_flight;
-            let Some(answer) = execution.run().await else { return run_long(execution.into_call(), front, to).await };
-            if frame::small_enough(&answer, lane) {
-                to.put(carry_response::Frame::Answer(answer));
+            let Some(response) = execution.run().await else { return run_long(execution.into_call(), front, to).await };
+            if frame::small_enough(&response, lane) {
+                to.put(carry_response::Frame::Reply(response));
             } else {
-                keep(id, execution.large(answer), &front, &to).await;
+                keep(id, execution.large(response), &front, &to).await;
             }
         }),
         Err(call) => run_long(call, front, to),
@@ -329,28 +329,33 @@ fn run(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, 
 }
 
 /// Runs a call that can't take the fast path.
-fn run_long(call: MuxCall, front: Arc<Front>, to: AnswerQueue) -> BoxFuture<'static, ()> {
+fn run_long(call: MuxCall, front: Arc<Front>, to: ResponseQueue) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let id = call.id;
         let lane = Lane::of(call.body.len());
         let response = match frame::request(call) {
-            Ok(request) => front.answer(request).await,
+            Ok(request) => front.respond(request).await,
             // The call may be of a later version.
-            Err(malformed) => Status::from(CallError::Malformed(malformed.to_string())).into_http(),
+            Err(malformed) => Status::from(CallError::MalformedCall(malformed.to_string())).into_http(),
         };
         // The call counts as in flight until its answer is on its way, not only until the answer is read.
         let _in_flight = front.calls().token();
         match frame::whole(response, lane).await {
-            Ok(reply) => to.put(carry_response::Frame::Answer(frame::answer(id, reply))),
+            Ok(reply) => to.put(carry_response::Frame::Reply(frame::to_mux_reply(id, reply))),
             Err(large) => keep(id, large, &front, &to).await,
         }
     })
 }
 
 /// Keeps an answer that is too large for the shared stream, and sends the parcel's token.
-fn keep<'a>(id: u64, answer: Box<http::Response<Body>>, front: &'a Front, to: &'a AnswerQueue) -> BoxFuture<'a, ()> {
+fn keep<'a>(
+    id: u64,
+    response: Box<http::Response<Body>>,
+    front: &'a Front,
+    to: &'a ResponseQueue,
+) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        front.parcels().keep(*answer, |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }))).await;
+        front.parcels().keep(*response, |token| to.put(carry_response::Frame::Parcel(MuxParcel { id, token }))).await;
     })
 }
 
@@ -488,28 +493,28 @@ mod tests {
             let peer = peer().await;
             for size in [0, 1, SMALL, SMALL + 1, 10 * SMALL] {
                 let body = Bytes::from(vec![1; size]);
-                let (_, answer, ok) = send(&peer.link, "Echo", body.clone(), is_unary).await.unwrap();
-                assert!(answer == body && ok, "{size} bytes, {is_unary}");
+                let (_, response, ok) = send(&peer.link, "Echo", body.clone(), is_unary).await.unwrap();
+                assert!(response == body && ok, "{size} bytes, {is_unary}");
             }
-            let (_, answer, ok) = send(&peer.link, "Large", Bytes::new(), is_unary).await.unwrap();
-            assert!(answer.len() == 3 * SMALL && ok, "{is_unary}");
-            let (fields, answer, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
-            assert_eq!((fields["x-large"].len(), &*answer, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
+            let (_, response, ok) = send(&peer.link, "Large", Bytes::new(), is_unary).await.unwrap();
+            assert!(response.len() == 3 * SMALL && ok, "{is_unary}");
+            let (fields, response, ok) = send(&peer.link, "Fields", Bytes::from_static(b"x"), is_unary).await.unwrap();
+            assert_eq!((fields["x-large"].len(), &*response, ok), (9 << 10, &b"x"[..], true), "{is_unary}");
             assert_eq!(peer.front.parcels().0.lock().len(), 0, "what was fetched is gone");
         }
     }
 
     /// Time limit for everything that a test waits to see.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Calls until the number of open connections at the other node satisfies `connections`. A call may fail because it
     /// was not run, but none is lost.
     async fn call_until(peer: &Peer, connections: impl Fn(usize) -> bool) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TEST_TIMEOUT;
         while !connections(peer.server.connections.load(Ordering::Relaxed)) {
             assert!(Instant::now() < end, "{:?} connections", peer.server.connections);
             match call(&peer.link, "Echo", Bytes::from_static(b"x")).await {
-                Ok((_, answer, ok)) => assert!(answer == b"x"[..] && ok),
+                Ok((_, response, ok)) => assert!(response == b"x"[..] && ok),
                 Err(SendError::NotRun(_) | SendError::NotSent(..)) => {}
                 Err(error) => panic!("{error:?}"),
             }
@@ -530,7 +535,7 @@ mod tests {
             let link = Arc::clone(&peer.link);
             let mut calling = Box::pin(call(&link, "Hold", Bytes::new()));
             tokio::select! {
-                answer = &mut calling => panic!("{answer:?}"),
+                response = &mut calling => panic!("{response:?}"),
                 held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
             }
             call_until(&peer, |connections| connections == 1).await;
@@ -539,7 +544,7 @@ mod tests {
             test_ca::follow(trust);
             // The call in flight keeps the old connection.
             tokio::select! {
-                answer = &mut calling => panic!("{renewed}: {answer:?}"),
+                response = &mut calling => panic!("{renewed}: {response:?}"),
                 () = call_until(&peer, |connections| connections == 2) => {}
             }
             assert_eq!(*peer.held.borrow(), 1);
@@ -558,7 +563,7 @@ mod tests {
         let link = Arc::clone(&peer.link);
         let mut calling = Box::pin(send(&link, "Hold", Bytes::new(), false));
         tokio::select! {
-            answer = &mut calling => panic!("{answer:?}"),
+            response = &mut calling => panic!("{response:?}"),
             held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
         }
         // The shared stream gets its connection first, so that only the renewal can add one.
@@ -567,7 +572,7 @@ mod tests {
         realm.issue("peer", A_DAY);
         test_ca::follow(&theirs);
         tokio::select! {
-            answer = &mut calling => panic!("{answer:?}"),
+            response = &mut calling => panic!("{response:?}"),
             () = call_until(&peer, |connections| connections > before) => {}
         }
         assert_eq!(*peer.held.borrow(), 1);
@@ -582,7 +587,7 @@ mod tests {
             let [ours, theirs] = ["here", "peer"].map(|node| realm.trust_for(node, soon(node)));
             let peer = peer_with(&theirs, ours).await;
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + TEST_TIMEOUT;
             // A connection with an expired certificate may look usable until the other node has checked it.
             while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
                 assert!(Instant::now() < end, "{expires}: its calls are answered still");
@@ -614,7 +619,7 @@ mod tests {
         realm.write("peer.key", &key);
         test_ca::follow(&theirs);
         follow(&next.pem);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TEST_TIMEOUT;
         while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
             assert!(Instant::now() < end, "its calls are answered still");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -633,7 +638,7 @@ mod tests {
             call(&peer.link, "Echo", Bytes::new()).await.unwrap();
             realm.revoke(&[revoked], A_DAY);
             test_ca::follow(&other);
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + TEST_TIMEOUT;
             while !matches!(call(&peer.link, "Echo", Bytes::new()).await, Err(SendError::NotSent(..))) {
                 assert!(Instant::now() < end, "{revoked}: its calls are answered still");
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -647,7 +652,7 @@ mod tests {
         {
             let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
             tokio::select! {
-                answer = &mut calling => panic!("{answer:?}"),
+                response = &mut calling => panic!("{response:?}"),
                 held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
             }
         }
@@ -659,7 +664,7 @@ mod tests {
         let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
-            answer = &mut calling => panic!("{answer:?}"),
+            response = &mut calling => panic!("{response:?}"),
             held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
         }
         drop(peer.links);
@@ -673,7 +678,7 @@ mod tests {
         let mut peer = peer().await;
         let mut calling = std::pin::pin!(call(&peer.link, "Hold", Bytes::new()));
         tokio::select! {
-            answer = &mut calling => panic!("{answer:?}"),
+            response = &mut calling => panic!("{response:?}"),
             held = peer.held.wait_for(|held| *held == 1) => drop(held.unwrap()),
         }
         drop(peer.server);
@@ -695,30 +700,30 @@ mod tests {
 
     #[tokio::test]
     async fn reading_of_calls_pauses_while_too_many_answers_wait() {
-        let answers = AnswerQueue::default();
+        let responses = ResponseQueue::default();
         let cx = &mut Context::from_waker(Waker::noop());
-        while answers.room().now_or_never().is_some() {
-            answers.put(carry_response::Frame::Last(1));
+        while responses.room().now_or_never().is_some() {
+            responses.put(carry_response::Frame::Last(1));
         }
-        let mut room = std::pin::pin!(answers.room());
+        let mut room = std::pin::pin!(responses.room());
         let (woken, waker) = tests::task();
         assert!(room.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-        let taken = answers.take().unwrap().len();
+        let taken = responses.take().unwrap().len();
         assert_eq!(woken.0.load(Ordering::Relaxed), 1);
         assert!(room.as_mut().poll(cx).is_ready());
-        let left: usize = std::iter::from_fn(|| answers.take()).map(|answers| answers.len()).sum();
+        let left: usize = std::iter::from_fn(|| responses.take()).map(|responses| responses.len()).sum();
         assert!((MAX_UNSENT..2 * MAX_UNSENT).contains(&(taken + left)), "{taken} + {left}");
-        answers.listen(&Context::from_waker(&waker));
-        answers.put(carry_response::Frame::Last(0));
+        responses.listen(&Context::from_waker(&waker));
+        responses.put(carry_response::Frame::Last(0));
         assert_eq!(woken.0.load(Ordering::Relaxed), 2, "the stream hears of the next one");
     }
 
     #[test]
     fn answers_are_sent_before_further_calls_begin() {
-        let outgoing = AnswerQueue::default();
+        let outgoing = ResponseQueue::default();
         let to = outgoing.clone();
-        let begun = Arc::new(std::sync::atomic::AtomicU64::new(0));
-        let begins = Arc::clone(&begun);
+        let started = Arc::new(std::sync::atomic::AtomicU64::new(0));
+        let begins = Arc::clone(&started);
         let serving = async move {
             for id in 1..=3 {
                 begins.store(id, Ordering::Relaxed);
@@ -726,24 +731,24 @@ mod tests {
                 requeue().await;
             }
         };
-        let mut answers = Answers::new(outgoing, serving.boxed());
+        let mut responses = MuxResponseBody::new(outgoing, serving.boxed());
         let (woken, waker) = tests::task();
         let cx = &mut Context::from_waker(&waker);
         for slice in 1..=3 {
             // Reads the body as hyper does, until nothing is ready.
             let mut sent = 0;
-            while let Poll::Ready(Some(frame)) = Pin::new(&mut answers).poll_frame(cx) {
+            while let Poll::Ready(Some(frame)) = Pin::new(&mut responses).poll_frame(cx) {
                 sent += usize::from(frame.unwrap().is_data());
             }
-            assert_eq!((sent, begun.load(Ordering::Relaxed)), (1, slice));
+            assert_eq!((sent, started.load(Ordering::Relaxed)), (1, slice));
             assert!(woken.0.swap(0, Ordering::Relaxed) > 0, "it is asked again");
         }
     }
 
     #[tokio::test]
     async fn calls_on_full_connection_are_read_once_it_has_room() {
-        let answers = AnswerQueue::default();
-        let to = answers.clone();
+        let responses = ResponseQueue::default();
+        let to = responses.clone();
         let arrived = Arc::new(tokio::sync::Notify::new());
         let arrives = Arc::clone(&arrived);
         let serving = async move {
@@ -752,17 +757,17 @@ mod tests {
             to.put(carry_response::Frame::Last(2));
             pending().await
         };
-        let mut answers = Answers::new(answers, serving.boxed());
+        let mut responses = MuxResponseBody::new(responses, serving.boxed());
         let (woken, waker) = tests::task();
         let cx = &mut Context::from_waker(&waker);
-        assert!(Pin::new(&mut answers).poll_frame(cx).is_ready());
+        assert!(Pin::new(&mut responses).poll_frame(cx).is_ready());
         // The connection has no room: its task wakes up, and does not ask for answers.
         woken.0.store(0, Ordering::Relaxed);
         arrived.notify_one();
         assert_eq!(woken.0.swap(0, Ordering::Relaxed), 1);
         // The connection has room again, and sends its data first.
-        assert!(Pin::new(&mut answers).poll_frame(cx).is_pending());
+        assert!(Pin::new(&mut responses).poll_frame(cx).is_pending());
         assert_eq!(woken.0.swap(0, Ordering::Relaxed), 1, "nobody would ever read the call");
-        assert!(Pin::new(&mut answers).poll_frame(cx).is_ready());
+        assert!(Pin::new(&mut responses).poll_frame(cx).is_ready());
     }
 }

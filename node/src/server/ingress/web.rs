@@ -35,7 +35,7 @@ use crate::{
     call::{activity::Activity, fast_path::page::PageCall, retry::replay::MAX_REMEMBERED},
     context::{
         message::{PREFIX, Request, Response, code_in, put_prefix},
-        web::{self, Exchange, Page, Remote, error_page::error, mount::Mount, parts::JoinedParts},
+        web::{self, ConnectionInfo, Exchange, Page, error_page::error, mount::Mount, parts::JoinedParts},
     },
     link::STREAM_WINDOW,
     security::ConnectionLifetime,
@@ -76,7 +76,7 @@ pub(super) struct WebIngress {
 #[derive(Clone)]
 pub(super) struct Visitor {
     pub(super) peer: Peer,
-    pub(super) remote: Remote,
+    pub(super) remote: ConnectionInfo,
     pub(super) activity: Arc<Activity>,
     /// The life of the client's certificate, if it has shown one.
     pub(super) lifetime: Option<Arc<ConnectionLifetime>>,
@@ -126,7 +126,7 @@ impl WebIngress {
         &self,
         site: &Site,
         request: &mut Request,
-        remote: Remote,
+        remote: ConnectionInfo,
         peer: &Peer,
     ) -> Result<Option<Response>, Status> {
         if !request.body().is_end_stream() {
@@ -148,13 +148,13 @@ impl WebIngress {
         site: &Site,
         request: Request,
         upgrade: Option<Upgrade>,
-        remote: Remote,
+        remote: ConnectionInfo,
         visitor: Visitor,
     ) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
         let verb = head.method.clone();
         // A request of this size can be sent again, if a host does not run it.
-        let most = (MAX_REMEMBERED - PREFIX).min(self.max_message) as u64;
+        let max = (MAX_REMEMBERED - PREFIX).min(self.max_message) as u64;
         let mut tunnel = None;
         let (exchange, body) = match upgrade {
             Some(upgrade) => {
@@ -163,7 +163,7 @@ impl WebIngress {
                 tunnel = Some(opening);
                 (Exchange::Upgrade, framed(inbound, self.max_message))
             }
-            None if body.size_hint().exact().is_some_and(|size| size <= most) => (Exchange::Request, body),
+            None if body.size_hint().exact().is_some_and(|size| size <= max) => (Exchange::Request, body),
             None => (Exchange::Upload, framed(JoinedParts::of(body), self.max_message)),
         };
         web::wrap_request(&mut head, site.methods[exchange as usize].clone().into(), remote);
@@ -195,7 +195,7 @@ impl WebIngress {
     }
 
     /// Returns a response as its client gets it.
-    fn page(&self, response: Response, verb: &Method, remote: Remote) -> Result<Response, Status> {
+    fn page(&self, response: Response, verb: &Method, remote: ConnectionInfo) -> Result<Response, Status> {
         let (head, body) = response.into_parts();
         let mut body = PageBody { body, turn: None, _seat: None };
         if web::is_events(&head) {
@@ -210,10 +210,10 @@ impl WebIngress {
     }
 }
 
-/// Makes a message of each part of a body, of `most` bytes at most. The trailers of a request are dropped.
-fn framed(body: Body, most: usize) -> Body {
+/// Makes a message of each part of a body, of `max` bytes at most. The trailers of a request are dropped.
+fn framed(body: Body, max: usize) -> Body {
     let messages = body.into_data_stream().map_ok(move |data| {
-        let frames: Vec<Result<_, Status>> = data.chunks(most).map(|part| Ok(message_frame(part))).collect();
+        let frames: Vec<Result<_, Status>> = data.chunks(max).map(|part| Ok(message_frame(part))).collect();
         stream::iter(frames)
     });
     Body::new(StreamBody::new(messages.try_flatten().fuse()))

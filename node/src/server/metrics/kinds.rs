@@ -15,7 +15,7 @@ pub(super) fn write(page: &mut Page<'_>, view: &View) -> fmt::Result {
     page.gauge(Description("external_servers", "Servers of an external module, as this node reaches them."), servers)?;
     let pools = me.pools.iter().map(|(module, load)| ([("module", module.as_str())], load));
     page.gauge(
-        Description("pool_hosts_wanted", "Hosts that a pool wants."),
+        Description("pool_desired_hosts", "Hosts that a pool wants."),
         pools.clone().map(|(labels, load)| (labels, u64::from(load.wanted))),
     )?;
     let about = Description("pool_demand", "Calls of a pool that began at this node, and run or wait.");

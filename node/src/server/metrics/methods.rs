@@ -8,7 +8,7 @@ use super::page::{Description, Labels, Page};
 use crate::{
     observe::{
         counters::BOUNDS_US,
-        figures::{Exemplar, Locality, Stats},
+        stats::{Exemplar, Locality, Stats},
     },
     server::Facts,
 };

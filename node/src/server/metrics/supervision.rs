@@ -12,16 +12,17 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
         Description("module_restarts", "Restarts of a module on this node."),
         each(modules, |it| it.restarts),
     )?;
-    let about = Description("module_failures_in_a_row", "Failures of a module on this node since it was last healthy.");
-    page.gauge(about, each(modules, |it| it.failures_in_a_row))?;
+    let about =
+        Description("module_consecutive_failures", "Failures of a module on this node since it was last healthy.");
+    page.gauge(about, each(modules, |it| it.consecutive_failures))?;
     page.gauge(
         Description("module_calls_queued", "Calls that wait for room in the module's budget."),
         each(modules, |it| it.queued),
     )?;
     page.counter(
-        Description("module_calls_refused", "Calls that were refused for the module's budget, or in an overload."),
+        Description("module_calls_rejected", "Calls that were refused for the module's budget, or in an overload."),
         modules.iter().flat_map(|it| {
-            [("over-budget", it.refused), ("overloaded", it.shed)]
+            [("over-budget", it.rejected), ("overloaded", it.shed)]
                 .map(|(reason, calls)| ([("module", &*it.name), ("reason", reason)], calls))
         }),
     )?;
@@ -29,7 +30,7 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
     let stored =
         modules.iter().filter(|it| it.store_us > 0).map(|it| ([("module", &*it.name)], it.store_us as f64 / 1e6));
     page.seconds(
-        Description("module_store", "The time that a module has waited for the store of its entities."),
+        Description("module_store_wait", "The time that a module has waited for the store of its entities."),
         stored,
     )?;
 
@@ -45,7 +46,7 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
         }
     }
     let about =
-        Description("deliveries_waiting", "Events, one-way calls, reminders and jobs that are due and not delivered.");
+        Description("deliveries_pending", "Events, one-way calls, reminders and jobs that are due and not delivered.");
     page.gauge(about, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.waiting)))?;
     let about = Description("deliveries_dead_letters", "Deliveries that wait for an operator.");
     page.gauge(about, backlogs.iter().map(|(labels, backlog)| (*labels, backlog.dead_letters)))?;
@@ -77,7 +78,7 @@ pub(super) fn write(page: &mut Page<'_>, modules: &[SupervisedModule]) -> fmt::R
 
     let stalls = modules
         .iter()
-        .flat_map(|it| it.stalls.iter().map(|stall| ([("module", &*it.name), ("by", &*stall.by)], stall)));
+        .flat_map(|it| it.stalls.iter().map(|stall| ([("module", &*it.name), ("source", &*stall.source)], stall)));
     let about = Description("module_stalls", "How often a method or task held a shared thread for too long.");
     page.counter(about, stalls.clone().map(|(labels, stall)| (labels, stall.count)))?;
     let about = Description("module_stalled", "How long those stalls took together.");

@@ -47,7 +47,7 @@ impl<'a> Arguments<'a> {
 
 /// An entry that a change takes, or that a report is about.
 struct Edit<'a> {
-    tenure: usize,
+    fencing_token: usize,
     change: Option<usize>,
     id: &'a EntryId,
     attempts: Option<Vec<u8>>,
@@ -61,15 +61,15 @@ fn place(index: usize) -> i64 {
 }
 
 pub(super) async fn run(client: &Client, batch: &Batch) -> Result<Option<Committed>, Error> {
-    let Batch { writer, least, position, now, tenures, .. } = batch;
+    let Batch { writer, least, position, now, fencing_tokens, .. } = batch;
     let mut arguments = Arguments::default();
     arguments.add(Type::TEXT, writer);
     for number in [least.generation, least.batch, position.generation, position.batch, sql_time(*now)] {
         arguments.add(Type::INT8, number);
     }
-    let of_tenures: Vec<_> = tenures.iter().map(AsRef::as_ref).collect();
-    arguments.column(Type::TEXT_ARRAY, &of_tenures, |tenure| tenure.shard.as_str());
-    arguments.column(Type::TEXT_ARRAY, &of_tenures, |tenure| &tenure.token);
+    let of_fencing_tokens: Vec<_> = fencing_tokens.iter().map(AsRef::as_ref).collect();
+    arguments.column(Type::TEXT_ARRAY, &of_fencing_tokens, |fencing_token| fencing_token.shard.as_str());
+    arguments.column(Type::TEXT_ARRAY, &of_fencing_tokens, |fencing_token| &fencing_token.token);
     add_changes(&mut arguments, batch);
     add_sent(&mut arguments, batch);
     add_edits(&mut arguments, batch);
@@ -81,14 +81,14 @@ pub(super) async fn run(client: &Client, batch: &Batch) -> Result<Option<Committ
     let Some(held) = row.try_get::<_, Option<Vec<i64>>>(0)? else { return Ok(None) };
     let repeats: Vec<i64> = row.try_get(1)?;
     Ok(Some(Committed {
-        held: (0..tenures.len()).map(|index| held.contains(&place(index))).collect(),
+        held: (0..fencing_tokens.len()).map(|index| held.contains(&place(index))).collect(),
         repeats: repeats.into_iter().map(|place| place as usize - 1).collect(),
     }))
 }
 
-fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { tenures, changes, .. }: &'a Batch) {
-    arguments.column(Type::INT8_ARRAY, changes, |(tenure, _)| place(*tenure));
-    arguments.column(Type::TEXT_ARRAY, changes, |(tenure, _)| tenures[*tenure].shard.module());
+fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { fencing_tokens, changes, .. }: &'a Batch) {
+    arguments.column(Type::INT8_ARRAY, changes, |(fencing_token, _)| place(*fencing_token));
+    arguments.column(Type::TEXT_ARRAY, changes, |(fencing_token, _)| fencing_tokens[*fencing_token].shard.module());
     let changes: Vec<&'a Change> = changes.iter().map(|(_, change)| &**change).collect();
     arguments.column(Type::INT8_ARRAY, &changes, |it| i64::from(it.key.key_hash()));
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.key.as_bytes());
@@ -97,8 +97,8 @@ fn add_changes<'a>(arguments: &mut Arguments<'a>, Batch { tenures, changes, .. }
     arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.row.as_ref()?.reminders));
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.reminder_count);
     arguments.column(Type::INT8_ARRAY, &changes, |it| it.due.map(sql_time));
-    arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.answer.as_ref()?.call[..]));
-    arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.answer.as_ref()?.response.as_ref());
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| Some(&it.response.as_ref()?.call[..]));
+    arguments.column(Type::BYTEA_ARRAY, &changes, |it| it.response.as_ref()?.response.as_ref());
 }
 
 fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
@@ -117,18 +117,24 @@ fn add_sent<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
 
 fn add_edits<'a>(arguments: &mut Arguments<'a>, batch: &'a Batch) {
     let mut edits = Vec::new();
-    for (index, (tenure, change)) in batch.changes.iter().enumerate() {
+    for (index, (fencing_token, change)) in batch.changes.iter().enumerate() {
         if let Some(id) = &change.taken {
-            edits.push(Edit { tenure: *tenure, change: Some(index), id, attempts: None, due: 0 });
+            edits.push(Edit { fencing_token: *fencing_token, change: Some(index), id, attempts: None, due: 0 });
         }
     }
-    for (tenure, reports) in &batch.reports {
+    for (fencing_token, reports) in &batch.reports {
         for report in reports.iter() {
             let attempts = report.attempts_column();
-            edits.push(Edit { tenure: *tenure, change: None, id: &report.id, attempts, due: report.due_column() });
+            edits.push(Edit {
+                fencing_token: *fencing_token,
+                change: None,
+                id: &report.id,
+                attempts,
+                due: report.due_column(),
+            });
         }
     }
-    arguments.column(Type::INT8_ARRAY, &edits, |edit| place(edit.tenure));
+    arguments.column(Type::INT8_ARRAY, &edits, |edit| place(edit.fencing_token));
     arguments.column(Type::INT8_ARRAY, &edits, |edit| edit.change.map(place));
     arguments.ids(&edits, |edit| edit.id);
     arguments.column(Type::BYTEA_ARRAY, &edits, |edit| edit.attempts.clone());

@@ -140,7 +140,7 @@ impl Server {
         let ports = self.config.get_ports();
         let hosts = self.config.get_hosts().iter().enumerate().map(|(index, host)| match host {
             Host::Tcp(name) => format!("{name}:{}", ports.get(index).or(ports.first()).unwrap_or(&5432)),
-            Host::Unix(folder) => folder.display().to_string(),
+            Host::Unix(dir) => dir.display().to_string(),
         });
         format!("postgres://{}/{}", hosts.collect::<Vec<_>>().join(","), self.config.get_dbname().unwrap_or_default())
     }

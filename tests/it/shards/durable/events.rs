@@ -50,7 +50,7 @@ impl Post {
         let arrivals = desk.arrivals.subscribe();
         let shared = Arc::clone(&desk);
         let cluster = setup.start(move || app(&shared)).await;
-        cluster.idle().await;
+        cluster.wait_idle().await;
         Self { sources: cluster.handle("n1"), cluster, desk, arrivals }
     }
 
@@ -93,16 +93,16 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
     const KEYS: usize = 24;
     let mut post = Post::start(engine.nodes(3).voters(1)).await;
     let sources = post.sources.clone();
-    let answered = watch::Sender::new(0_usize);
+    let responded = watch::Sender::new(0_usize);
     let publish = async |key: usize| {
         loop {
-            let is_answered = sources.publish(notes(&key.to_string(), 2)).await.is_ok();
-            answered.send_modify(|count| *count += usize::from(is_answered));
+            let has_responded = sources.publish(notes(&key.to_string(), 2)).await.is_ok();
+            responded.send_modify(|count| *count += usize::from(has_responded));
         }
     };
     let more = async || {
-        let goal = *answered.borrow() + 4 * KEYS;
-        within("more events", answered.subscribe().wait_for(|count| *count >= goal)).await.map(drop).unwrap();
+        let goal = *responded.borrow() + 4 * KEYS;
+        within("more events", responded.subscribe().wait_for(|count| *count >= goal)).await.map(drop).unwrap();
     };
     let faults = async {
         for (shard, node) in [("source/0", "n2"), ("sink", "n3"), ("source/1", "n3"), ("journal", "n2")] {
@@ -126,7 +126,7 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
         .await;
     // A call that has lost its caller runs to its end, before the next one of its key.
     let last = join_all((0..KEYS).map(|key| sources.publish(notes(&key.to_string(), 1)))).await;
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     for (key, last) in last.into_iter().enumerate() {
         let key = key.to_string();
         let last = last.unwrap().get_ref().number;
@@ -139,12 +139,12 @@ async fn events_arrive_once_and_in_order_through_moves_a_split_and_a_crash(engin
 }
 
 async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
-    let mut post = Post::start(engine.nodes(1).set("delivery.attempts", "3")).await;
+    let mut post = Post::start(engine.nodes(1).set("delivery.max_attempts", "3")).await;
     post.desk.refused().extend([("ada".to_owned(), 2), ("eve".to_owned(), 1)]);
     for key in ["ada", "eve", "bob"] {
         post.publish(key, 3).await;
     }
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!([post.sunk("ada").await, post.sunk("eve").await, post.sunk("bob").await], [1, 0, 3]);
     let ids: Vec<String> =
         post.arrivals.borrow().iter().filter(|it| it.note.key == "eve").map(|it| it.id.clone()).collect();
@@ -152,8 +152,8 @@ async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
 
     post.cluster.kill("n1");
     post.cluster.restart("n1").await;
-    post.shown("see `outpost deliveries source --dead`").await;
-    post.cluster.idle().await;
+    post.shown("see `outpost delivery list source --dead-letters`").await;
+    post.cluster.wait_idle().await;
     let Backlog { waiting, dead_letters, .. } = post.backlog("journal").await;
     assert_eq!([waiting, dead_letters], [5, 2]);
     let metrics = scrape(post.cluster.node("n1")).await;
@@ -164,10 +164,10 @@ async fn dead_letter_blocks_only_the_later_events_of_its_key(engine: Engine) {
     post.desk.refused().clear();
     assert_eq!(post.change(Action::Discard, "eve", JOURNAL).await, 1);
     assert_eq!(post.change(Action::Retry, "", "").await, 3);
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!([post.journal("ada"), post.journal("eve")], [vec![1, 2, 3], vec![2, 3]]);
     assert_eq!([post.sunk("ada").await, post.sunk("eve").await], [3, 3]);
-    at_rest(&post.cluster, "source", |it| it.troubles.is_empty()).await;
+    at_rest(&post.cluster, "source", |it| it.runtime_problems.is_empty()).await;
 }
 
 async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engine) {
@@ -183,7 +183,7 @@ async fn stuck_subscriber_delays_nobody_and_its_backlog_has_a_bound(engine: Engi
     refused(post.sources.publish(notes("ada", 1)).await, Code::ResourceExhausted, "`delivery.max_backlog`");
     post.shown("events and calls for `journal` are late").await;
     post.desk.latch.shut(false);
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!(post.journal("ada"), Vec::from_iter(1..=200));
     assert_eq!(post.sunk("ada").await, 200, "a refused event reaches no subscriber");
 
@@ -209,7 +209,7 @@ async fn repeat_first_call(post: &Post, tap: &Mutex<MetadataMap>) -> impl Fn() -
     let mut first = None;
     for _ in 0..2 {
         post.sources.publish(Batch { is_one_way: true, ..notes("ada", 1) }).await.unwrap();
-        post.cluster.idle().await;
+        post.cluster.wait_idle().await;
         first.get_or_insert_with(|| tap.lock().unwrap().clone());
     }
     let mut first = first.unwrap();
@@ -249,7 +249,7 @@ async fn transfers_in_all_directions_keep_the_sum(engine: Engine) {
     cluster.kill("n2");
     let free = async |owner: &str| wallets.get(GetRequest { owner: owner.to_owned() }).await.unwrap().get_ref().free;
     free("bob").await;
-    cluster.idle().await;
+    cluster.wait_idle().await;
     assert_eq!([free("ada").await, free("bob").await], [1050, 950]);
 }
 
@@ -261,18 +261,18 @@ async fn event_is_saved_with_its_change_or_not_at_all() {
     let huge = Batch { padding: 300_000, ..notes("ada", 1) };
     refused(post.sources.publish(huge).await, Code::ResourceExhausted, "send its id instead");
     post.publish("ada", 1).await;
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     post.cluster.store().fail();
     post.sources.publish(notes("ada", 5)).await.unwrap_err();
     post.cluster.store().heal();
     until("the store", async || post.sources.publish(notes("ada", 1)).await.map_err(|it| it.to_string())).await;
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!(post.journal("ada"), [1, 2]);
 }
 
 #[tokio::test]
 async fn subscriber_that_is_down_costs_no_attempt() {
-    let setup = nodes(2).set("delivery.attempts", "1").set("cluster.call_wait", "50ms");
+    let setup = nodes(2).set("delivery.max_attempts", "1").set("cluster.max_call_wait", "50ms");
     let mut post = Post::start(setup).await;
     post.cluster.apply("[module.journal]\npin = { node = \"n2\", reason = \"a test\" }").await;
     post.cluster.kill("n2");
@@ -326,7 +326,7 @@ async fn store_that_keeps_delivered_entries_causes_no_repeats() {
     let is_shown = async || post.backlog("journal").await.error.ends_with("kept").then_some(()).ok_or_else(String::new);
     until("the store's error", is_shown).await;
     engine.sql("DROP TRIGGER keep").await;
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!(post.journal("ada"), [1, 2, 3]);
 }
 
@@ -338,7 +338,7 @@ async fn new_subscriber_gets_later_events_and_the_backlog_of_a_removed_one_waits
         app(post::lone_source()).add(if is_new.load(SeqCst) { post::sink(desk) } else { post::journal(desk) })
     };
     // A backlog is late once it has more than half of its limit.
-    let setup = nodes(1).set("delivery.attempts", "1").set("delivery.max_backlog", "4");
+    let setup = nodes(1).set("delivery.max_attempts", "1").set("delivery.max_backlog", "4");
     let mut post = Post::of(setup, program).await;
     post.desk.latch.shut(true);
     post.publish("ada", 3).await;
@@ -376,7 +376,7 @@ async fn subscriber_may_be_outside_the_program() {
     let program = |_: &_| app(post::lone_source()).add(Module::external::<JournalHandle>("journal"));
     let post = Post { arrivals, ..Post::of(nodes(1).set("external.journal.address", &address), program).await };
     post.publish("ada", 3).await;
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!(post.journal("ada"), [1, 2, 3]);
     assert!(post.arrivals.borrow().iter().all(|it| it.id.starts_with("outpost-")));
 }
@@ -419,11 +419,11 @@ async fn event_is_kept_when_the_response_to_its_commit_is_lost() {
     post.publish("ada", 1).await;
     until("the commit", async || finds_a_row("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").await)
         .await;
-    proxy.lose_answers();
+    proxy.drop_responses();
     server.sql("INSERT INTO released DEFAULT VALUES").await;
     until("its end", async || finds_a_row("SELECT 1 FROM outpost_entities WHERE module = 'sink'").await).await;
     proxy.cut();
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     assert_eq!(post.sunk("ada").await, 1);
 }
 
@@ -433,7 +433,7 @@ struct Lockout(outpost::DurableMap<i64>);
 #[tonic::async_trait]
 impl post::v1::journal_server::Journal for Lockout {
     async fn on_note(&self, request: Request<Note>) -> Result<tonic::Response<()>, Status> {
-        let counted = self.0.try_change(&request.get_ref().key, |count| {
+        let counted = self.0.try_update(&request.get_ref().key, |count| {
             *count += 1;
             Err(outpost::commit_anyway(Status::unauthenticated("wrong password")))
         });
@@ -458,7 +458,7 @@ async fn error_that_a_map_has_committed_ends_the_delivery() {
     for (count, node) in [(1, "n1"), (2, "n2")] {
         post.cluster.move_module("journal", node).await;
         post.publish("ada", 1).await;
-        post.cluster.idle().await;
+        post.cluster.wait_idle().await;
         assert_eq!(journal.hold(post::v1::Switch::default()).await.unwrap().get_ref().number, count);
     }
     assert_eq!(engine.sql("SELECT count(*) FROM outpost_outbox").await, ["0"]);

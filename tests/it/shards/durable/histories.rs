@@ -22,19 +22,19 @@ const CLIENTS: usize = 16;
 
 /// A call that was answered in the end.
 #[derive(Debug, Clone, Copy)]
-struct Answered {
+struct Responded {
     key: usize,
     adds: bool,
     /// The number before the call.
     value: i64,
     sent: Instant,
-    answered: Instant,
+    responded: Instant,
 }
 
 /// The calls of all clients.
 #[derive(Debug, Default)]
 struct History {
-    calls: Mutex<Vec<Answered>>,
+    calls: Mutex<Vec<Responded>>,
     repeats: AtomicUsize,
 }
 
@@ -59,7 +59,7 @@ impl History {
             self.repeats.fetch_add(1, SeqCst);
             sleep(Duration::from_millis(20)).await;
         };
-        self.calls.lock().unwrap().push(Answered { key, adds, value, sent, answered: Instant::now() });
+        self.calls.lock().unwrap().push(Responded { key, adds, value, sent, responded: Instant::now() });
     }
 
     /// Waits until each key has taken some more changes.
@@ -72,14 +72,14 @@ impl History {
 
     fn check(&self) {
         for key in 0..KEYS {
-            let mut calls: Vec<Answered> =
+            let mut calls: Vec<Responded> =
                 self.calls.lock().unwrap().iter().filter(|it| it.key == key).copied().collect();
             calls.sort_by_key(|call| (call.value, call.adds, call.sent));
             let mut value = 0;
             let mut last_sent = calls[0].sent;
             for call in calls {
                 assert_eq!(call.value, value, "key {key} has lost or doubled a change: {call:?}");
-                assert!(call.answered >= last_sent, "key {key} has gone back in time: {call:?}");
+                assert!(call.responded >= last_sent, "key {key} has gone back in time: {call:?}");
                 value += i64::from(call.adds);
                 last_sent = last_sent.max(call.sent);
             }
@@ -90,7 +90,7 @@ impl History {
 /// Runs clients against three nodes while `faults` runs, and checks their history.
 #[expect(clippy::print_stdout, reason = "the figures are for people")]
 async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) {
-    let settings = [&format!("store.url={url}"), "cluster.lease=2s", "store.timeout=1s"];
+    let settings = [&format!("store.url={url}"), "cluster.lease_duration=2s", "store.timeout=1s"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &settings);
     for index in 0..3 {
         fleet.node_mut(index).wrapper = ["env", "TEST_APP=counter"].map(str::to_owned).into();
@@ -113,7 +113,7 @@ async fn check_under(url: &str, faults: impl AsyncFnOnce(&mut Fleet, &History)) 
     join_all((0..KEYS).map(|key| history.call(&nodes, key, false, "last"))).await;
     history.check();
     let view = fleet.settled(0, 3, START).await;
-    assert_eq!(view.modules[0].lost, None);
+    assert_eq!(view.modules[0].state_loss, None);
     println!("{} calls, {} repeats", history.calls.lock().unwrap().len(), history.repeats.load(SeqCst));
 }
 

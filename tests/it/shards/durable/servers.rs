@@ -53,7 +53,7 @@ async fn node_checks_the_certificate_and_waits_for_the_right_password() {
 async fn shards_start_on_a_distant_server() {
     let Some(server) = Postgres::start().await else { return };
     let proxy = Proxy::before(([127, 0, 0, 1], server.port).into()).await;
-    proxy.delay_answers(Duration::from_millis(120));
+    proxy.delay_responses(Duration::from_millis(120));
     let setup = nodes(1).set("store.url", &Postgres::url_at(proxy.address.port())).set("store.timeout", "300ms");
     let (cluster, counters, _) = start(setup, PLAIN, DURABLE).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 0);
@@ -95,10 +95,10 @@ async fn commit_without_its_synchronous_standby_is_not_acknowledged() {
         }
     };
     tokio::select! {
-        added = counters.add(add("ada", 1)) => assert_eq!(told(&added.unwrap_err()), "unknown not-saved"),
+        added = counters.add(add("ada", 1)) => assert_eq!(told(&added.unwrap_err()), "unknown commit-unconfirmed"),
         () = cancel_each_wait => {}
     }
-    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed not-loaded");
+    assert_eq!(told(&counters.get(add("ada", 0)).await.unwrap_err()), "not-executed load-failed");
 }
 
 /// INV-11.
@@ -118,7 +118,7 @@ async fn failover_that_loses_commits_is_reported() {
     primary.crash();
     standby.resume().await;
     standby.sql("SELECT pg_promote()").await;
-    cluster.wait_until("the loss", |view| module(view, "counter")?.lost.clone().ok_or_else(String::new)).await;
+    cluster.wait_until("the loss", |view| module(view, "counter")?.state_loss.clone().ok_or_else(String::new)).await;
     assert_eq!(eventually(&counters, add("ada", 0)).await, 1);
 }
 

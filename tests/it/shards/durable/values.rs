@@ -42,22 +42,22 @@ async fn value_is_read_back_equal_or_refused_and_sql_sees_it(engine: Engine) {
     let wallets = last.lock().unwrap().take().unwrap();
     let odd =
         Money { free: 500, note: "\0\\u0000'".to_owned(), rates: vec![1e16, f64::MAX, 0.1 + 0.2], large: u128::MAX };
-    wallets.change("ada", |it| it.clone_from(&odd)).await.unwrap();
-    wallets.change(&b"\xff\0"[..], |it| it.free = 1).await.unwrap();
+    wallets.update("ada", |it| it.clone_from(&odd)).await.unwrap();
+    wallets.update(&b"\xff\0"[..], |it| it.free = 1).await.unwrap();
 
-    let unsavable = wallets.change("ada", |it| it.rates.push(f64::NAN)).await.unwrap_err();
+    let unsavable = wallets.update("ada", |it| it.rates.push(f64::NAN)).await.unwrap_err();
     assert!(unsavable.message().contains("in field `rates[3]`"), "{unsavable}");
-    let too_large = wallets.change("ada", |it| it.note = "x".repeat(2 << 20)).await.unwrap_err();
+    let too_large = wallets.update("ada", |it| it.note = "x".repeat(2 << 20)).await.unwrap_err();
     assert!(too_large.message().contains("the limit is 2097152"), "{too_large}");
     let regret = |it: &mut Money| {
         it.free = 0;
         Err::<(), _>(Status::aborted("no"))
     };
-    wallets.try_change("ada", regret).await.unwrap_err();
+    wallets.try_update("ada", regret).await.unwrap_err();
     assert_eq!(wallets.read("ada", Money::clone).await.unwrap(), odd);
     assert_eq!(engine.sql(documented_query(&engine)).await, ["ada|500"]);
 
-    wallets.change("bob", |it| it.free = 2).await.unwrap();
+    wallets.update("bob", |it| it.free = 2).await.unwrap();
     wallets.remove("bob").await.unwrap();
     cluster.kill("n1");
     cluster.restart("n1").await;

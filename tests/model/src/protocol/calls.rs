@@ -56,7 +56,7 @@ impl Protocol {
                         new.calls[number].stage = Stage::Reply;
                         let has_it = world.log.owner == Some(world.incarnation(id)) && call.epoch >= world.log.since;
                         if self.carried() && self.trusts_clocks() && world.log.fence > call.epoch && !has_it {
-                            new.broken = Some(Broken::ReplyAfterTakeOver);
+                            new.broken = Some(Broken::ReplyAfterFailover);
                         }
                     });
                 } else {
@@ -69,9 +69,9 @@ impl Protocol {
                     go(Step::Refuse(number), &|new| new.calls[number].stage = Stage::Over);
                 } else {
                     go(Step::Accept(number), &|new| {
-                        new.calls[number].stage = Stage::Answered;
+                        new.calls[number].stage = Stage::Responded;
                         if call.fence < new.caller.seen {
-                            new.broken = Some(Broken::OlderAnswerAfterNewer);
+                            new.broken = Some(Broken::OlderResponseAfterNewer);
                         }
                         new.caller.seen = new.caller.seen.max(call.fence);
                         if self.has(Rule::FenceInReply) {
@@ -89,7 +89,7 @@ impl Protocol {
                     new.calls[number].retried = true;
                 });
             }
-            Stage::Answered | Stage::Over => {}
+            Stage::Responded | Stage::Over => {}
         }
         if let Stage::Inside { host: id, .. } = call.stage
             && self.carried()

@@ -88,7 +88,7 @@ fn describe(world: &World) -> Vec<String> {
                 lines.push(format!("call {number} inside {} at epoch {}, {applied}{lease}", name(host), call.epoch));
             }
             Stage::Reply => lines.push(format!("call {number} is answered; fence {}", call.fence)),
-            Stage::Answered => lines.push(format!("call {number} its caller has the answer")),
+            Stage::Responded => lines.push(format!("call {number} its caller has the answer")),
             Stage::Over => {}
         }
     }

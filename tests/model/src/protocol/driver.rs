@@ -244,13 +244,13 @@ impl Protocol {
             let Some(message) = message.filter(|message| message.to == me && message.of == instance.of) else {
                 continue;
             };
-            let answer = |says| Message { from: me, to: message.from, content: 0, says, ..message };
+            let response = |says| Message { from: me, to: message.from, content: 0, says, ..message };
             match message.says {
                 Says::FinalPart => next.push(changed(world, Step::Install(id, message.content), &|new| {
                     new.messages[slot] = None;
                     new.hosts[index(id)].instance =
                         Some(Instance { content: message.content, installed: true, ..*instance });
-                    put(&mut new.messages, answer(Says::Installed));
+                    put(&mut new.messages, response(Says::Installed));
                     if !self.has(Rule::WordBeforeOpening) {
                         self.tell(new, id, Input::Given(message.of));
                     }
@@ -258,7 +258,7 @@ impl Protocol {
                 Says::Installed => self.event(world, id, Input::Installed(message.of), next, &|new| {
                     new.messages[slot] = None;
                     if self.tell(new, id, Input::Installed(message.of)) || !self.has(Rule::NoWordAfterTakeBack) {
-                        put(&mut new.messages, answer(Says::Word));
+                        put(&mut new.messages, response(Says::Word));
                     }
                 }),
                 Says::Word => self.event(world, id, Input::Given(message.of), next, &|new| {

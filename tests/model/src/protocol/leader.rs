@@ -37,7 +37,7 @@ impl Protocol {
             if others.iter().all(gone) {
                 go(Step::AssignOfGone { to: id }, &|new| self.assign(new, to));
             } else if !taking_over && others.iter().all(|who| gone(who) || self.is_silent(world, who.host)) {
-                go(Step::TakeOver { to: id }, &|new| {
+                go(Step::Failover { to: id }, &|new| {
                     let hold = self.has(Rule::HoldWhileTakingOver);
                     put(&mut new.proposals, Proposal::Assign { expect: log.version, to, leads: true, hold });
                 });
@@ -46,7 +46,7 @@ impl Protocol {
         if !self.has(Rule::HoldUntilDecided)
             && under_way.clone().any(|proposal| matches!(proposal, Proposal::Assign { hold: true, .. }))
         {
-            go(Step::GiveUpTakeOver, &|new| {
+            go(Step::AbortFailover, &|new| {
                 for proposal in new.proposals.iter_mut().flatten() {
                     if let Proposal::Assign { hold, .. } = proposal {
                         *hold = false;
@@ -137,7 +137,7 @@ impl Protocol {
                 Some(Proposal::Assign { expect, to, leads, .. }) => {
                     let current = expect == log.version || !self.has(Rule::CasOnVersion);
                     let in_force = world.incarnation(to.host) == to && self.others(log, to).next().is_some();
-                    if current && in_force && (leads || !self.has(Rule::TakeOverInTerm)) {
+                    if current && in_force && (leads || !self.has(Rule::FailoverInTerm)) {
                         next.push(changed(world, Step::CommitAssign { to: to.host }, &|new| {
                             new.proposals[slot] = None;
                             self.assign(new, to);

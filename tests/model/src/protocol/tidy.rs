@@ -17,7 +17,7 @@ impl Protocol {
         for proposal in &mut world.proposals {
             // The log can only refuse such a proposal. The time of the refusal makes no difference.
             let vain = match proposal {
-                Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::TakeOverInTerm) => true,
+                Some(Proposal::Assign { leads: false, .. }) if self.has(Rule::FailoverInTerm) => true,
                 Some(Proposal::Assign { to, .. }) if in_force[index(to.host)] != *to => true,
                 Some(Proposal::Assign { expect, .. } | Proposal::OfHost { expect, .. }) => {
                     *expect != log.version && self.has(Rule::CasOnVersion)
@@ -39,10 +39,10 @@ impl Protocol {
         world.proposals.sort_unstable();
         for call in &mut world.calls {
             match call.stage {
-                Stage::Answered if call.excused || !self.carried() => call.stage = Stage::Over,
+                Stage::Responded if call.excused || !self.carried() => call.stage = Stage::Over,
                 _ => {}
             }
-            if matches!(call.stage, Stage::New | Stage::Answered | Stage::Over) {
+            if matches!(call.stage, Stage::New | Stage::Responded | Stage::Over) {
                 call.epoch = 0;
                 call.fence = 0;
                 call.excused = false;

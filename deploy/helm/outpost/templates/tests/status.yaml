@@ -1,5 +1,5 @@
 {{- $operator := include "outpost.hasOperator" . }}
-{{- if and .Values.tool.image.repository (or $operator .Values.ingress.plaintext) }}
+{{- if and .Values.cli.image.repository (or $operator .Values.ingress.plaintext) }}
 # `helm test`: fails if the cluster has a problem. Without an operator, it only checks that the ingress lists its methods.
 apiVersion: v1
 kind: Pod
@@ -12,11 +12,11 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
-  {{- include "outpost.toolPod" . | nindent 2 }}
+  {{- include "outpost.cliPod" . | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: status
-      {{- include "outpost.toolContainer" . | nindent 6 }}
+      {{- include "outpost.cliContainer" . | nindent 6 }}
       args:
         {{- if $operator }}
         - status
@@ -30,10 +30,10 @@ spec:
         {{- toYaml .Values.placement.resources | nindent 8 }}
       {{- if $operator }}
       volumeMounts:
-        {{- include "outpost.toolMounts" . | nindent 8 }}
+        {{- include "outpost.cliMounts" . | nindent 8 }}
       {{- end }}
   {{- if $operator }}
   volumes:
-    {{- include "outpost.toolVolumes" . | nindent 4 }}
+    {{- include "outpost.cliVolumes" . | nindent 4 }}
   {{- end }}
 {{- end }}

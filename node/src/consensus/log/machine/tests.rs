@@ -74,8 +74,8 @@ async fn log_vote_and_snapshot_survive_a_restart() {
 async fn a_proposal_for_another_term_changes_nothing() {
     let store = Store::open(None, &owner()).unwrap();
     let mut machine = machine(&store);
-    let answers = [entry(1, Some(2)), entry(2, Some(3))].map(|entry| machine.apply_entry(&entry).unwrap());
-    assert_eq!(answers, [Answer::OtherTerm, Answer::Applied(Ok(2))]);
+    let responses = [entry(1, Some(2)), entry(2, Some(3))].map(|entry| machine.apply_entry(&entry).unwrap());
+    assert_eq!(responses, [ApplyResult::OtherTerm, ApplyResult::Applied(Ok(2))]);
     let recent = machine.recent.after(0).unwrap();
     assert!(recent[0].proposal.is_empty(), "watchers must not apply it either");
     assert!(!recent[1].proposal.is_empty());

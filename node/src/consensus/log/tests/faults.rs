@@ -175,9 +175,9 @@ async fn a_disk_that_fails_ends_the_log() {
     a.log.inner.shared.store.close().await;
     let command = Command::Cordon { node: a.node.clone(), cordoned: true };
     let proposal = Proposal::new(Timestamp(1), "test".to_owned(), command);
-    let answer = a.log.propose(proposal).await;
-    assert!(matches!(answer, Err(ProposeError::Ended(_) | ProposeError::Unknown { .. })), "{answer:?}");
-    let reason = timeout(PATIENCE, a.log.ended()).await.unwrap();
+    let response = a.log.propose(proposal).await;
+    assert!(matches!(response, Err(ProposeError::Ended(_) | ProposeError::Unknown { .. })), "{response:?}");
+    let reason = timeout(TEST_TIMEOUT, a.log.ended()).await.unwrap();
     assert!(reason.contains("closed"), "{reason}");
     assert!(a.log.status().contains("has ended"), "{}", a.log.status());
 }

@@ -19,7 +19,7 @@ pub(super) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Op
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.any(|other| Some(other) != first) {
-        return Err(CallError::BadRequest(format!("the header `{name}` is given twice")));
+        return Err(CallError::InvalidRequest(format!("the header `{name}` is given twice")));
     }
     Ok(first.map(|value| value.as_bytes()))
 }
@@ -29,7 +29,7 @@ pub(super) fn parameter(url: &Uri, name: &str) -> Result<Option<Vec<u8>>, CallEr
     let mut values = parameters(url.query().unwrap_or_default()).filter(|(found, _)| found == name.as_bytes());
     match (values.next(), values.next()) {
         (first, None) => Ok(first.map(|(_, value)| value)),
-        (_, Some(_)) => Err(CallError::BadRequest(format!("the parameter `{name}` is given twice"))),
+        (_, Some(_)) => Err(CallError::InvalidRequest(format!("the parameter `{name}` is given twice"))),
     }
 }
 
@@ -62,15 +62,16 @@ pub(super) fn message(url: &Uri) -> Result<(Bytes, Option<Encoding>), CallError>
     let encoding = Encoding::parse(&parameter(url, "compression")?.unwrap_or_default())?;
     let Some(mut message) = parameter(url, "message")? else {
         let problem = "the parameter `message` is missing; write `message=%7B%7D` for `{}`";
-        return Err(CallError::BadRequest(problem.to_owned()));
+        return Err(CallError::InvalidRequest(problem.to_owned()));
     };
     // The protocol ignores other values of this parameter.
     if parameter(url, "base64")?.is_some_and(|flag| flag == b"1") {
-        message = from_base64(&message).ok_or_else(|| CallError::BadRequest("`message` is not base64".to_owned()))?;
+        message =
+            from_base64(&message).ok_or_else(|| CallError::InvalidRequest("`message` is not base64".to_owned()))?;
     }
     Ok((message.into(), encoding))
 }
 
 fn wrong(name: &str, value: &[u8], expected: &str) -> CallError {
-    CallError::BadRequest(format!("it has `{name}{:.40}`; write {expected}", String::from_utf8_lossy(value)))
+    CallError::InvalidRequest(format!("it has `{name}{:.40}`; write {expected}", String::from_utf8_lossy(value)))
 }

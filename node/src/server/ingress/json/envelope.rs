@@ -53,7 +53,7 @@ impl Envelopes {
                     }
                 }
                 None if self.read.is_empty() => return Ok(None),
-                None => return Err(CallError::BadResponse("it ends within a message".to_owned()).into()),
+                None => return Err(CallError::InvalidResponse("it ends within a message".to_owned()).into()),
             }
         }
     }

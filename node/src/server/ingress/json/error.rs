@@ -7,7 +7,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
-use crate::{context::message::Response, server::plain_http::Answer};
+use crate::{context::message::Response, server::plain_http::PlainResponse};
 
 fn details(status: &Status) -> Vec<prost_types::Any> {
     tonic_types::Status::decode(status.details()).unwrap_or_default().details
@@ -52,7 +52,7 @@ fn connect_detail(any: &prost_types::Any) -> Value {
 pub(super) fn no_call(api: Option<&Api>, http: StatusCode, message: String) -> Response {
     let code = if api.is_some() && http == StatusCode::NOT_FOUND { Code::NotFound } else { Code::Unimplemented };
     let status = Status::new(code, message);
-    answer(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
+    json_response(http, &api.map_or_else(|| of_connect(&status), |api| of_rule(api, &status, http)))
 }
 
 /// Returns the response to a Connect GET that has a body.
@@ -62,9 +62,11 @@ pub(super) fn get_with_body() -> Response {
 
 /// Returns the answer to a page that may not call.
 pub(in crate::server::ingress) fn foreign_page(refusal: &Status) -> Response {
-    answer(StatusCode::FORBIDDEN, &of_connect(refusal))
+    json_response(StatusCode::FORBIDDEN, &of_connect(refusal))
 }
 
-fn answer(status: StatusCode, body: &Value) -> Response {
-    Answer { status, content_type: "application/json", text: body.to_string().into() }.into_response().map(Body::new)
+fn json_response(status: StatusCode, body: &Value) -> Response {
+    PlainResponse { status, content_type: "application/json", text: body.to_string().into() }
+        .into_response()
+        .map(Body::new)
 }

@@ -81,8 +81,8 @@ fn wrong_type(api: Option<&Api>, found: &str, remedy: &str) -> Response {
 
 impl Translation {
     /// Reads the head of a request, and gives it the path of its method. The error is the answer to a request that is no call.
-    pub(super) fn of(door: &JsonIngress, table: &Table, request: &mut Request) -> Result<Self, Response> {
-        let api = door.api();
+    pub(super) fn of(transcoder: &JsonIngress, table: &Table, request: &mut Request) -> Result<Self, Response> {
+        let api = transcoder.api();
         let url = request.uri().clone();
         let is_get = matches!(*request.method(), Verb::GET | Verb::HEAD);
         let media_type = media_type(request.headers());
@@ -114,7 +114,7 @@ impl Translation {
             *request.uri_mut() = path.parse().unwrap_or_default();
         }
         let gzip = accepts_gzip(request.headers());
-        Ok(Self { codec, streams, gzip, is_get, api: Arc::clone(api), url, unknown: door.unknown })
+        Ok(Self { codec, streams, gzip, is_get, api: Arc::clone(api), url, unknown: transcoder.unknown })
     }
 
     /// Takes the body of a Connect GET, which must be empty, if it has not ended yet.
@@ -152,7 +152,7 @@ impl Translation {
         for (name, _) in parameters(query) {
             let name = String::from_utf8_lossy(&name);
             if !(self.is_get && connect_head::PARAMETERS.contains(&&*name)) {
-                self.api.check_parameter(method, &name).map_err(CallError::BadRequest)?;
+                self.api.check_parameter(method, &name).map_err(CallError::InvalidRequest)?;
             }
         }
         Ok(())
@@ -162,17 +162,18 @@ impl Translation {
         let unknown = self.unknown;
         match self.codec.clone() {
             Codec::Proto => None,
-            Codec::Json(api, method) => Some(Box::new(move |json, most, out| match json {
+            Codec::Json(api, method) => Some(Box::new(move |json, max, out| match json {
                 [] => Ok(()),
-                json => api.read(&method, ReadOptions { unknown, most }, json, out).map_err(CallError::BadRequest),
+                json => api.read(&method, ReadOptions { unknown, max }, json, out).map_err(CallError::InvalidRequest),
             })),
             Codec::Rule(api, rule) => {
                 let url = self.url.clone();
                 let content_type =
                     if rule.takes_bytes { text(headers, &header::CONTENT_TYPE).into_owned() } else { String::new() };
-                Some(Box::new(move |data, most, out| {
+                Some(Box::new(move |data, max, out| {
                     let body = HttpBody { content_type: content_type.clone(), data };
-                    api.read_by(&rule, ReadOptions { unknown, most }, &url, &body, out).map_err(CallError::BadRequest)
+                    api.read_by(&rule, ReadOptions { unknown, max }, &url, &body, out)
+                        .map_err(CallError::InvalidRequest)
                 }))
             }
         }
@@ -244,10 +245,10 @@ fn options(request: &mut Request, is_connect: bool, has_envelopes: bool) -> Resu
     };
     let encoding = encoding_in(request.headers(), &own)?;
     if !matches!(encoding_in(request.headers(), &other), Ok(None)) {
-        return Err(CallError::BadRequest(format!("it has the header `{other}`; this method takes `{own}`")));
+        return Err(CallError::InvalidRequest(format!("it has the header `{other}`; this method takes `{own}`")));
     }
     if request.headers().get(OVERRIDE).is_some_and(|verb| verb != request.method().as_str()) {
-        return Err(CallError::BadRequest(format!("it has the header `{OVERRIDE}`; send that HTTP method itself")));
+        return Err(CallError::InvalidRequest(format!("it has the header `{OVERRIDE}`; send that HTTP method itself")));
     }
     if is_connect {
         connect_head::check_version(request.headers())?;

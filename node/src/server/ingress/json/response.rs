@@ -29,8 +29,8 @@ const COMPRESS_FROM: usize = 1 << 10;
 pub(super) const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// Returns the metadata and the messages of a response. The headers of a response without a body are its trailers.
-fn open(answer: Response) -> (HeaderMap, Envelopes) {
-    let (mut parts, body) = answer.into_parts();
+fn open(response: Response) -> (HeaderMap, Envelopes) {
+    let (mut parts, body) = response.into_parts();
     let mut messages = Envelopes::new(body);
     if parts.headers.contains_key(Status::GRPC_STATUS) {
         messages.trailers = mem::take(&mut parts.headers);
@@ -62,18 +62,18 @@ async fn next(messages: &mut Envelopes) -> Result<Option<Bytes>, Status> {
             None => "it has no status",
         },
     };
-    Err(CallError::BadResponse(problem.to_owned()).into())
+    Err(CallError::InvalidResponse(problem.to_owned()).into())
 }
 
 /// Translates any response of gRPC. `streams` says that its method answers with a stream.
-pub(super) async fn translate(codec: Codec, streams: bool, gzip: bool, answer: Response) -> Response {
+pub(super) async fn translate(codec: Codec, streams: bool, gzip: bool, response: Response) -> Response {
     // A plain HTTP client learns of an early error by the status.
-    let fails = answer.headers().get(Status::GRPC_STATUS).is_some_and(|code| code != "0");
+    let fails = response.headers().get(Status::GRPC_STATUS).is_some_and(|code| code != "0");
     match &codec {
-        Codec::Rule(..) if fails => unary(&codec, gzip, answer).await,
-        Codec::Rule(_, rule) if streams && rule.gives_bytes => download(codec, answer).await,
-        _ if streams => stream(codec, answer),
-        _ => unary(&codec, gzip, answer).await,
+        Codec::Rule(..) if fails => unary(&codec, gzip, response).await,
+        Codec::Rule(_, rule) if streams && rule.gives_bytes => download(codec, response).await,
+        _ if streams => stream(codec, response),
+        _ => unary(&codec, gzip, response).await,
     }
 }
 
@@ -82,12 +82,12 @@ pub(super) fn message(codec: &Codec, gzip: bool, fields: HeaderMap, message: &[u
     success(codec, gzip, metadata(fields), &message[PREFIX..], HeaderMap::new())
 }
 
-async fn unary(codec: &Codec, gzip: bool, answer: Response) -> Response {
-    let (headers, mut messages) = open(answer);
+async fn unary(codec: &Codec, gzip: bool, response: Response) -> Response {
+    let (headers, mut messages) = open(response);
     let read = async {
         match next(&mut messages).await? {
             Some(message) if next(&mut messages).await?.is_none() => Ok::<_, Status>(message),
-            _ => Err(CallError::BadResponse("it is not exactly one message".to_owned()).into()),
+            _ => Err(CallError::InvalidResponse("it is not exactly one message".to_owned()).into()),
         }
     };
     match read.await {
@@ -148,14 +148,14 @@ fn add_trailers(headers: &mut HeaderMap, trailers: HeaderMap) {
 
 /// Returns a stream of `google.api.HttpBody` as one body, with the type of the first message. A later error breaks the
 /// body off, since it has no place for one.
-async fn download(codec: Codec, answer: Response) -> Response {
+async fn download(codec: Codec, response: Response) -> Response {
     async fn part(codec: &Codec, messages: &mut Envelopes) -> Result<Option<(Frame<Bytes>, HeaderValue)>, Status> {
         let Some(message) = next(messages).await? else { return Ok(None) };
         let mut data = Vec::new();
         let media_type = codec.write(&message, &mut data)?;
         Ok(Some((Frame::data(data.into()), media_type.unwrap_or(BYTES))))
     }
-    let (headers, mut messages) = open(answer);
+    let (headers, mut messages) = open(response);
     let (first, media_type) = match part(&codec, &mut messages).await {
         Ok(Some(first)) => first,
         Ok(None) => return respond(headers, BYTES, Body::empty()),
@@ -168,8 +168,8 @@ async fn download(codec: Codec, answer: Response) -> Response {
 }
 
 /// Returns a stream. It has HTTP status 200, and any error at its end.
-fn stream(codec: Codec, answer: Response) -> Response {
-    let (headers, messages) = open(answer);
+fn stream(codec: Codec, response: Response) -> Response {
+    let (headers, messages) = open(response);
     let media_type = match codec {
         Codec::Proto => "application/connect+proto",
         Codec::Json(..) => "application/connect+json",

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
 use tonic::Status;
 
-use crate::{context::web::Remote, server::ingress::forwarded};
+use crate::{context::web::ConnectionInfo, server::ingress::forwarded};
 
 /// A client's wish for another protocol.
 pub(super) struct Upgrade {
@@ -48,9 +48,9 @@ pub(super) fn check_host(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// Returns the client: the one that a trusted proxy tells of, or else that of the connection.
-pub(super) fn remote(of_connection: Remote, told: Option<IpAddr>, fields: &HeaderMap) -> Remote {
+pub(super) fn remote(of_connection: ConnectionInfo, told: Option<IpAddr>, fields: &HeaderMap) -> ConnectionInfo {
     let Some(address) = told else { return of_connection };
-    Remote { address, is_secure: forwarded::is_secure(fields).unwrap_or(of_connection.is_secure) }
+    ConnectionInfo { address, is_secure: forwarded::is_secure(fields).unwrap_or(of_connection.is_secure) }
 }
 
 /// Leaves a target without a host, a `host`, one `cookie`, and nothing that belongs to the connection.

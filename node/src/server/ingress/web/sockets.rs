@@ -24,7 +24,7 @@ const PACE: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    most: usize,
+    max: usize,
     seats: Arc<Occupancy>,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -48,8 +48,8 @@ pub(super) struct Seat {
 }
 
 impl Sockets {
-    pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, seats: Arc::default(), tasks: Mutex::default() })
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { max, seats: Arc::default(), tasks: Mutex::default() })
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -61,8 +61,8 @@ impl Sockets {
         let client = network(address);
         let mut of_clients = self.seats.of_clients.lock();
         let own = of_clients.get(&client).copied().unwrap_or_default();
-        if self.count() >= self.most || own >= self.most - self.most / 8 {
-            return Err(CallError::TooManySockets { most: self.most });
+        if self.count() >= self.max || own >= self.max - self.max / 8 {
+            return Err(CallError::TooManySockets { max: self.max });
         }
         of_clients.insert(client, own + 1);
         Ok(Seat { _taken: self.seats.taken.token(), client, seats: Arc::clone(&self.seats) })

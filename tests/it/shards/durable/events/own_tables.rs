@@ -60,7 +60,7 @@ async fn late_commit_is_not_skipped_and_a_rollback_publishes_nothing() {
     post.cluster.move_module("books-outbox", "n2").await;
     // The courier looks too early, as if the publisher had crashed right after its commit.
     drop(publication);
-    post.cluster.idle().await;
+    post.cluster.wait_idle().await;
     late.commit().await.unwrap();
     sinks(&post, "ada", 1).await;
 }

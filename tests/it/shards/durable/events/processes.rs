@@ -57,9 +57,9 @@ async fn disturb(fleet: &mut Fleet, round: usize) {
         };
         // A busy machine costs leases, and the cluster then gives a move up.
         until("a move", async || {
-            let begun = fleet.begin_move(observer, &shard.name, to).await;
+            let started = fleet.start_move(observer, &shard.name, to).await;
             let moved = processes::seen(fleet.node(observer).admin, Duration::from_secs(3), has_moved).await;
-            moved.map_err(|last| format!("{begun:?}, {last}"))
+            moved.map_err(|last| format!("{started:?}, {last}"))
         })
         .await;
     }
@@ -70,7 +70,8 @@ async fn disturb(fleet: &mut Fleet, round: usize) {
 
 #[expect(clippy::print_stdout, reason = "the figures are for people")]
 async fn check(engine: Engine, crashes: usize) {
-    let settings = [&format!("store.url={}", engine.url()), "cluster.lease=2s", "cluster.max_rebalancing=0"];
+    let settings =
+        [&format!("store.url={}", engine.url()), "cluster.lease_duration=2s", "cluster.max_rebalance_moves=0"];
     let mut fleet = Fleet::of(env!("CARGO_BIN_EXE_node"), 3, &settings);
     for index in 0..3 {
         fleet.node_mut(index).wrapper = ["env", "TEST_APP=post"].map(str::to_owned).into();

@@ -1,0 +1,2 @@
+# refused: at '/auth/mode': value must be one of 'enforce', 'audit'
+auth: {mode: "off"}

@@ -1,0 +1,7 @@
+# Clients that have to show certificates, no tokens; a policy that is tried out.
+image: {repository: registry.example.org/shop, tag: 1.0.0}
+trust: {secret: {name: shop-trust}}
+ingress: {tls: {secretName: shop-tls, clientCA: {secretName: shop-clients, key: clients.pem, required: true}}}
+auth:
+  mode: audit
+  policy: {orders: {clients: [certificate]}, reviews: {clients: []}}

@@ -1,7 +1,0 @@
-# Clients that have to show certificates, no tokens; a policy that is tried out.
-image: {repository: registry.example.org/shop, tag: 1.0.0}
-trust: {secret: {name: shop-trust}}
-ingress: {tls: {secretName: shop-tls, clientAuthorities: {secretName: shop-clients, key: clients.pem, required: true}}}
-callers:
-  mode: audit
-  policy: {orders: {clients: [certificate]}, reviews: {clients: []}}

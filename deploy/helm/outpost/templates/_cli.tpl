@@ -1,0 +1,53 @@
+{{/* What pods of the operator's tool have in common. */}}
+{{- define "outpost.cliPod" -}}
+serviceAccountName: {{ include "outpost.serviceAccount" . }}
+{{ include "outpost.plainPod" . }}
+{{- end -}}
+
+{{/* What all pods that run once have in common. */}}
+{{- define "outpost.plainPod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "outpost.cliContainer" -}}
+image: {{ include "outpost.image" .Values.cli.image | quote }}
+imagePullPolicy: {{ .Values.cli.image.pullPolicy }}
+securityContext:
+  {{- toYaml .Values.securityContext | nindent 2 }}
+{{- if include "outpost.hasOperator" . }}
+env:
+  - name: OUTPOST_CONTEXTS
+    value: /etc/outpost/contexts/contexts.toml
+{{- end }}
+{{- end -}}
+
+{{- define "outpost.cliMounts" -}}
+- name: contexts
+  mountPath: /etc/outpost/contexts
+  readOnly: true
+- name: operator
+  mountPath: /etc/outpost/operator
+  readOnly: true
+{{- end -}}
+
+{{- define "outpost.cliVolumes" -}}
+- name: contexts
+  configMap:
+    name: {{ include "outpost.fullname" . }}-contexts
+- {{ include "outpost.operatorVolume" . | nindent 2 | trim }}
+{{- end -}}

@@ -1,0 +1,31 @@
+//! Calls wait while another node takes their module over.
+
+use std::time::Duration;
+
+use outpost_tests::{
+    processes::{Fleet, START},
+    v1::{Ask, kinds_client::KindsClient},
+};
+use tonic::Request;
+
+/// An owner that also leads needs an election and a take-over.
+#[tokio::test]
+#[ignore = "slow"]
+async fn call_outlasts_a_take_over_with_default_settings() {
+    let mut fleet = Fleet::started(env!("CARGO_BIN_EXE_node"), 3, &[]).await;
+    let leader = fleet.index(&fleet.settled(0, 3, START).await.leader);
+    let caller = (leader + 1) % 3;
+    fleet.move_module(caller, "kinds", leader).await;
+    fleet.kill(leader).await;
+    let call = async || {
+        let mut request = Request::new(Ask::default());
+        request.set_timeout(Duration::from_secs(18));
+        KindsClient::new(fleet.node(caller).channel()).unary(request).await
+    };
+    // The first call may find the connection before its end is noticed. Such a call may have run.
+    match call().await {
+        Err(status) if crate::external::verdict(&status).1 == "connection-lost" => call().await,
+        response => response,
+    }
+    .unwrap();
+}
